@@ -134,6 +134,7 @@ func (t *translator) frameOf(f *closure) (*frame, *types.Signature) {
 	}
 	t.inlined[decl] = true
 	callee, signature := t.newFrame(pkg, decl.Body), pkg.info.Defs[decl.Name].(*types.Func).Signature()
+	callee.function = f.declared
 	parameters := slices.AppendSeq(slices.Collect(signature.RecvTypeParams().TypeParams()),
 		signature.TypeParams().TypeParams())
 	for i, parameter := range parameters {
@@ -157,13 +158,20 @@ func (t *translator) inline(f *closure, arguments, places []operand) []operand {
 	if last == nil {
 		t.declareResults(signature, places)
 	}
-	defer t.openScope()()
+	// The callee cannot change a private variable of its caller, so a parameter needs no copy of it.
+	callerDepth, most := t.depth, private
+	if t.hints.sharesScope[callee.calls] {
+		// The parameters outlast the call, and the callee's statements must not free the caller's temporaries.
+		most, t.declared = fixed, t.top
+	} else {
+		defer t.openScope()()
+		callee.depth = t.depth
+	}
 	start := t.top
 	for i, v := range parametersOf(signature) {
-		// The callee cannot change a private variable of its caller, so the parameter needs no copy of it.
 		value := t.as(arguments[i], callee.types.substitute(v.Type()))
 		at := place{calls: callee.calls, pos: v.Pos(), index: i}
-		callee.variables[v] = t.declare(at, callee.pkg.usage.locals[v], value, private)
+		callee.variables[v] = t.declare(at, callee.pkg.usage.locals[v], value, most)
 	}
 	if last == nil {
 		callee.exit = t.open(opBlock)
@@ -182,10 +190,29 @@ func (t *translator) inline(f *closure, arguments, places []operand) []operand {
 			results[i] = t.snapshot(results[i], shared)
 		}
 		for _, x := range results[i].terms {
-			t.requireLifetime(x, t.depth-1)
+			t.requireLifetime(x, callerDepth)
 		}
 	}
 	return results
+}
+
+// shareScope restarts the translation if the scope at a depth is that of a call, such as that of a constructor. The
+// call's variables then belong to the caller's block, as if its body stood there, and may not outlive that block.
+func (t *translator) shareScope(depth int) {
+	var call *frame
+	for f := t.frame; f.caller != nil; f = f.caller {
+		if _, isInitializer := f.body.(ast.Expr); isInitializer {
+			return // An initializer runs at each use, so its variables would forget their changes.
+		}
+		if f.depth == depth && f.caller.body != nil { // The kernel itself has no block around it.
+			call = f
+		}
+	}
+	if call != nil {
+		t.hints.sharesScope[call.calls] = true
+		clear(t.hints.regions) // Their depths no longer hold.
+		t.restart()
+	}
 }
 
 // onlyReturn returns the last statement of a function whose results need no variables, and otherwise nil.

@@ -60,6 +60,10 @@ func (t *translator) findChanges(v *types.Var, name globalName) (isExposed bool)
 		}
 		pkg := t.source(listed.ImportPath)
 		for _, c := range pkg.usage.changes[name] {
+			if c.isAssignment && t.line(c.pos) == t.line(t.pos) {
+				t.refuse("a kernel cannot change the package-level variable %s; return the value, or use array.Sums",
+					name.name)
+			}
 			if c.isAssignment {
 				t.refuse("%s changes the variable %s, and a kernel cannot see the module's memory; pass it as an argument",
 					t.line(c.pos), name.name)

@@ -26,6 +26,9 @@ import (
 
 const marker = "//idlemesh:kernel"
 
+// spacedMarker is a common mistake, which Go takes for an ordinary comment.
+const spacedMarker = "// idlemesh:kernel"
+
 // A Kernel is a translated function.
 type Kernel struct {
 	// Name is that of the function's symbol, without the prefix "main.".
@@ -79,9 +82,12 @@ func (p *program) markedFunctions(pkg *source) (marked []*ast.FuncDecl, err erro
 			}
 		}
 		for _, group := range file.Comments {
-			i := slices.IndexFunc(group.List, func(c *ast.Comment) bool { return strings.TrimSpace(c.Text) == marker })
+			i, spaced := indexOfComment(group, marker), indexOfComment(group, spacedMarker)
 			f := functions[group]
 			switch {
+			case i < 0 && spaced >= 0:
+				err = errors.Join(err, fmt.Errorf("%s: this comment marks no kernel, because it has a space; write %s",
+					p.line(group.List[spaced].Pos()), marker))
 			case i >= 0 && f == nil:
 				err = errors.Join(err, fmt.Errorf("%s: %s must stand directly above a function; move it there",
 					p.line(group.List[i].Pos()), marker))
@@ -94,6 +100,10 @@ func (p *program) markedFunctions(pkg *source) (marked []*ast.FuncDecl, err erro
 		}
 	}
 	return marked, err
+}
+
+func indexOfComment(group *ast.CommentGroup, text string) int {
+	return slices.IndexFunc(group.List, func(c *ast.Comment) bool { return strings.TrimSpace(c.Text) == text })
 }
 
 // symbolPrefix returns what precedes a function's name in its kernel's name. It escapes the path as the linker does.

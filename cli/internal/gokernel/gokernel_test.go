@@ -134,12 +134,15 @@ func hasSameReason(fault, panicked string) bool {
 }
 
 func TestRefusalsNameTheLineAndTheCause(t *testing.T) {
-	for _, name := range []string{"refused", "exposed"} {
+	for _, name := range []string{"refused", "exposed", "spaced"} {
 		_, err := translate(t, "./testdata/"+name)
 		errors := strings.Split(fmt.Sprint(err), "\n")
 		source := must(os.ReadFile(filepath.Join("testdata", name, name+".go")))
 		for i, line := range strings.Split(string(source), "\n") {
 			_, want, isMarked := strings.Cut(line, "// refused: ")
+			if line == "// idlemesh:kernel" {
+				want, isMarked = "it has a space", true
+			}
 			position := fmt.Sprintf("%s.go:%d: ", name, i+1)
 			found := slices.IndexFunc(errors, func(e string) bool {
 				return strings.HasPrefix(e, position) && strings.Contains(e, want)

@@ -52,12 +52,18 @@ func (t *translator) forStatement(name string, s *ast.ForStmt) {
 			owner.reach--
 		}
 	}
+	// The test and the step reuse their memory in each iteration, so what they allocate has a scope of its own.
 	test := func(exit label) {
+		defer t.openScope()()
 		if s.Cond != nil {
 			t.branch(s.Cond, false, exit)
 		}
 	}
-	t.loop(name, test, func() { t.statements(s.Body.List) }, func() { t.statement(s.Post) })
+	step := func() {
+		defer t.openScope()()
+		t.statement(s.Post)
+	}
+	t.loop(name, test, func() { t.statements(s.Body.List) }, step)
 }
 
 // counterOf recognises "for key := first; key < end; key++" if that behaves like a range clause.

@@ -162,7 +162,7 @@ func (t *translator) storeLeaf(a address, l leaf, x term) {
 
 func (t *translator) requireWritable(r region) {
 	if r.isReadOnly {
-		t.refuse("a kernel can only read its slice parameters and package-level variables; copy the elements to a " +
+		t.refuseUse("a kernel can only read its slice parameters and package-level variables; copy the elements to a " +
 			"local array, return them, or use array.Sums")
 	}
 }
@@ -199,8 +199,8 @@ func alignUp(n, alignment uint32) uint32 { return (n + alignment - 1) / alignmen
 func (t *translator) allocate(typ types.Type) operand {
 	size := sizeOf(typ)
 	if size > custom.MaxStack-t.top {
-		t.refuse("the stack of %d bytes has no room for %s, which takes %d after %d of other variables; use smaller "+
-			"arrays or pointers to them, or a named result of the kernel, which is not on the stack",
+		t.refuseUse("the stack of %d bytes has no room for %s, which takes %d after %d of other variables; use "+
+			"smaller arrays or pointers to them, or a named result of the kernel, which is not on the stack",
 			custom.MaxStack, typeName(typ), size, t.top)
 	}
 	a := &address{base: word(0), offset: t.top, region: region{window: inStack, depth: t.depth}}

@@ -262,6 +262,7 @@ func (t *translator) admitPointer(v *variable, leaf int, p term) term {
 
 func (t *translator) requireLifetime(p term, depth int) {
 	if p.region.depth > depth {
+		t.shareScope(p.region.depth)
 		t.refuse("this pointer, slice or function would outlive the variables that it refers to, and a kernel has " +
 			"no heap; return the value itself, or declare the variables further out")
 	}

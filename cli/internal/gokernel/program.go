@@ -87,7 +87,7 @@ func (p *program) readFile(listed *listedPackage, name string) ([]byte, error) {
 func (p *program) mentionsMarker(listed *listedPackage) bool {
 	for _, name := range listed.GoFiles {
 		text, err := p.readFile(listed, name)
-		if err != nil || bytes.Contains(text, []byte("\n"+marker)) {
+		if err != nil || bytes.Contains(text, []byte("\n"+marker)) || bytes.Contains(text, []byte("\n"+spacedMarker)) {
 			return true
 		}
 	}

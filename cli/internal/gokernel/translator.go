@@ -17,6 +17,7 @@ type hints struct {
 	inMemory     map[place]bool
 	regions      map[pointerLeaf]region
 	staysLoop    map[place]bool
+	sharesScope  map[string]bool // by frame.calls, for a call whose variables belong to its caller's scope
 	neverUnrolls bool
 }
 
@@ -33,7 +34,10 @@ type pointerLeaf struct {
 }
 
 func newHints() *hints {
-	return &hints{inMemory: map[place]bool{}, regions: map[pointerLeaf]region{}, staysLoop: map[place]bool{}}
+	return &hints{
+		inMemory: map[place]bool{}, regions: map[pointerLeaf]region{}, staysLoop: map[place]bool{},
+		sharesScope: map[string]bool{},
+	}
 }
 
 var errRestart = errors.New("the translation must restart with new hints")
@@ -69,7 +73,9 @@ type translator struct {
 // A frame is an inlined call.
 type frame struct {
 	pkg       *source
+	function  *types.Func // nil for a function literal or an initializer
 	body      ast.Node
+	depth     int    // of the scope that the call has opened, if any
 	calls     string // the positions of the calls that lead here
 	caller    *frame
 	enclosing *frame // of a function literal
@@ -118,14 +124,6 @@ func (t *translator) newFrame(pkg *source, body ast.Node) *frame {
 	return f
 }
 
-func (t *translator) refuse(format string, args ...any) {
-	where := t.line(t.pos)
-	if t.libraryPos.IsValid() {
-		where += ": a kernel cannot make this call, because of " + t.line(t.libraryPos)
-	}
-	panic(failure{fmt.Errorf("%s: %s", where, fmt.Sprintf(format, args...))})
-}
-
 func (t *translator) restart() { panic(failure{errRestart}) }
 
 // at makes pos the current position, and returns a function that restores the previous one.
@@ -161,7 +159,7 @@ func (t *translator) emit(in instruction, operands ...term) {
 	in.site.pos = t.pos
 	t.code = append(t.code, in)
 	if len(t.code) > maxEmitted {
-		t.refuse("the kernel is too large once its calls are inlined; call large functions from fewer places, " +
+		t.refuseUse("the kernel is too large once its calls are inlined; call large functions from fewer places, " +
 			"for example in a loop")
 	}
 }

@@ -11,7 +11,7 @@ import (
 var All = []any{
 	Integers, Divisions, Shifts, Conversions, Floats, Complexes, Bits, ExactMath, Narrowed,
 	Loops, Switches, Assignments, Structs, Arrays, Slices, Pointers, Closures, Generics, Strings, Tables, Library,
-	BadIndex, BadSlice, BadPointer, BadShift, Unrolled, LargeValues,
+	BadIndex, BadSlice, BadPointer, BadShift, Unrolled, LargeValues, Constructors,
 }
 
 // Approximate lists those whose native functions are in assembly on some platforms. They return float64.

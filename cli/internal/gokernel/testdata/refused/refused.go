@@ -3,6 +3,7 @@ package refused
 
 import (
 	"math/bits"
+	"math/rand/v2"
 	"strconv"
 )
 
@@ -19,7 +20,7 @@ func table() (t [100]int) { return t }
 func Main() { changed++ }
 
 //idlemesh:kernel
-func changedGlobal() int { return changed } // refused: refused.go:19 changes the variable changed
+func changedGlobal() int { return changed } // refused: refused.go:20 changes the variable changed
 
 //idlemesh:kernel
 func computedGlobal(i int) int { return computed[i] } // refused: not a literal of constants
@@ -48,13 +49,47 @@ func mayWriteInput(s []int) {
 	}
 }
 
+var total int
+
+//idlemesh:kernel
+func changesGlobal() { total++ } // refused: cannot change the package-level variable total
+
 func newCounter() *int {
 	n := 0
-	return &n // refused: would outlive
+	return &n
 }
 
 //idlemesh:kernel
-func outlivesCall() int { return *newCounter() }
+func constructsInLoop(n int) int {
+	var previous *int
+	for range n {
+		previous = newCounter() // refused: would outlive
+	}
+	return *previous
+}
+
+//idlemesh:kernel
+func constructsInStep(n int) int {
+	for last := new([2]*int); n > 0; last[0], last[1] = last[1], newCounter() { // refused: would outlive
+		n--
+	}
+	return n
+}
+
+func newSequence(n int) func() int {
+	return func() int { n++; return n } // refused: would outlive
+}
+
+var next = newSequence(0)
+
+//idlemesh:kernel
+func keepsState() int { return next() + next() }
+
+//idlemesh:kernel
+func wrapsGenerator() int { return rand.New(rand.NewPCG(1, 2)).Int() } // refused: ; use rng := rand.NewPCG(
+
+//idlemesh:kernel
+func quotes(s string) int { return len(strconv.Quote(s)) } // refused: ; call it in the module
 
 //idlemesh:kernel
 func outlivesIteration(n int) int {
@@ -107,7 +142,7 @@ func defers() { defer Main() } // refused: cannot defer
 func spawns() { go Main() } // refused: no goroutines
 
 //idlemesh:kernel
-func formats(n int) int { return len(strconv.Itoa(n)) } // refused: cannot make this call, because of
+func formats(n int) int { return len(strconv.Itoa(n)) } // refused: in the call of strconv.Itoa, at 
 
 //idlemesh:kernel
 func choosesFunction(n uint) int {
