@@ -60,6 +60,7 @@ func TestMapRefusesHostileRequests(t *testing.T) {
 	for want, wasm := range map[string][]byte{
 		"72 bytes at 65500 lie outside":   mapping(65500, func(*kernel.MapRequest) {}),
 		"name lies outside":               mapping(0, func(q *kernel.MapRequest) { q.NameSize = 1 << 31 }),
+		"//idlemesh:kernel in Go":         mapping(0, func(q *kernel.MapRequest) { q.NameSize = 2 }),
 		`has no kernel "k_"`:              mapping(0, func(q *kernel.MapRequest) { q.NameSize = 2 }),
 		"at most 64 arguments":            mapping(0, func(q *kernel.MapRequest) { q.ArgumentCount = 1 << 31 }),
 		"24 bytes at 65530 lie outside":   mapping(0, func(q *kernel.MapRequest) { q.Arguments, q.ArgumentCount = 65530, 1 }),

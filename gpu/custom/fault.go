@@ -18,7 +18,8 @@ type Fault struct {
 func (f *Fault) Error() string { return f.text }
 
 // explain describes the first fault of a report, whose command had a limit of fuel.
-func (k *Kernel) explain(report ir.Report, limit uint32) *Fault {
+func (l *launcher) explain(report ir.Report, limit uint32) *Fault {
+	k := l.kernel
 	item, fault := report.Fault()
 	at := lineOf(k.code, wasm.Offsets(k.sites, fault.Site()))
 	var cause string
@@ -35,6 +36,9 @@ func (k *Kernel) explain(report ir.Report, limit uint32) *Fault {
 		cause = "it reads outside its inputs, its row, its stack and its constants; check the index"
 	case ir.BadWrite:
 		cause = "it writes outside its row and its stack; check the index"
+		if l.request.RowSize == 0 {
+			cause = "it writes outside its stack, and its row has no bytes; set the size of a row, or check the index"
+		}
 	case ir.Misaligned:
 		cause = "it uses an address that is not aligned for its type"
 	case ir.DivisionByZero:

@@ -88,7 +88,7 @@ func (l *launcher) runAll() error {
 			}
 			done, size = done+count, size*growth
 		case fault.Kind() != ir.OutOfFuel || m.Fuel != 0:
-			return l.kernel.explain(report, uint32(limit))
+			return l.explain(report, uint32(limit))
 		default:
 			needed, err := l.measure(uint64(item-m.First), limit)
 			if err != nil {
@@ -117,7 +117,7 @@ func (l *launcher) measure(index, limit uint64) (uint64, error) {
 		case err != nil || fault == 0:
 			return report.MostFuel, err
 		case fault.Kind() != ir.OutOfFuel || limit == kernel.MaxItemFuel:
-			return 0, l.kernel.explain(report, uint32(limit))
+			return 0, l.explain(report, uint32(limit))
 		}
 	}
 }

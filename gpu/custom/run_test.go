@@ -108,8 +108,10 @@ func TestFaultNamesTheItemAndTheLine(t *testing.T) {
 		"main.c:5: kernel trial: item 2: it has not ended after":     func(*kernel.Map) {},
 		"main.c:5: kernel trial: item 1: it needs more fuel":         func(m *kernel.Map) { m.Fuel = 100 },
 		"main.c:3: kernel trial: item 1: it reads outside":           func(m *kernel.Map) { m.Arguments[0].Size = 4 },
-		"main.c:3: kernel trial: item 0: it writes outside":          func(m *kernel.Map) { m.RowSize = 0 },
 		"main.c:3: kernel trial: item 0: an accumulator has no cell": func(m *kernel.Map) { m.Sums = 0 },
+		"main.c:3: kernel trial: item 0: it writes outside its stack, and its row has no bytes": func(m *kernel.Map) {
+			m.RowSize = 0
+		},
 		"kernel trial: argument 1 is a 64-bit float, and the kernel takes a 32-bit integer": func(m *kernel.Map) {
 			m.Arguments[0].Type = custom.F64
 		},

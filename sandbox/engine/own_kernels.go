@@ -39,8 +39,8 @@ func (o *ownKernels) open(name string) (*custom.Kernel, error) {
 		return k, nil
 	}
 	if o.byName[name] == nil {
-		return nil, fmt.Errorf("the module has no kernel %.100q; mark the function as a kernel, and let "+
-			"meshctl submit build the directory", name)
+		return nil, fmt.Errorf("the module has no kernel %.100q; mark the function with //idlemesh:kernel in Go, "+
+			"MESH_KERNEL in C or idlemesh::kernel! in Rust, and let meshctl submit build the directory", name)
 	}
 	k, err := custom.Open(o.byName[name])
 	if err != nil {

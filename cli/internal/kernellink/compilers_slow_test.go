@@ -119,14 +119,14 @@ func TestRefusalsNameTheLineAndTheNextStep(t *testing.T) {
 	}
 	const fibonacci = "int f(int n) { return n < 2 ? n : f(n - 1) + f(n - 2); }"
 	for want, dir := range map[string]string{
-		`main.c:6: kernel k: it calls printf`:                 inC("", `printf("%d", i);`),
+		`main.c:6: kernel k: it calls printf, which prints`:   inC("", `printf("%d", i);`),
 		`main.c:6: kernel k: it calls malloc`:                 inC("", `*row = (int)malloc(i);`),
 		`main.c:6: kernel k: it reads a global variable`:      inC("int limit = 3;", "*row = limit;"),
 		`main.c:4: kernel k: it calls f, which is recursive`:  inC(fibonacci, "*row = f(i);"),
 		`main.c:6: kernel k: it uses a pointer to a function`: inC("", "((void (*)(void))i)();"),
 		`main.c:5: kernel k: it needs 12000 bytes of stack`:   inC("", "volatile int a[3000]; a[i] = 1; *row = a[0];"),
 		`it must take a 32-bit item`:                          writeSource(t, "main.c", cStart+"MESH_KERNEL(k, float x) {}"),
-		`main.rs:3: kernel k: it calls std::io`:               inRust(`*row = 1; println!("{}", i);`),
+		`main.rs:3: kernel k: it calls std::.*, which prints`: inRust(`*row = 1; println!("{}", i);`),
 		`main.rs:3: kernel k: it calls .*alloc`:               inRust(`*row = vec![i; i as usize].as_ptr() as u32;`),
 	} {
 		_, err := load(t, dir)
@@ -134,6 +134,36 @@ func TestRefusalsNameTheLineAndTheNextStep(t *testing.T) {
 		if !ok || refusal.Next == "" || !regexp.MustCompile(want).MatchString(refusal.Text) {
 			t.Errorf("got %#v, want %q and a next step", err, want)
 		}
+	}
+}
+
+// Slow: It runs the compiler of C.
+func TestArgumentsWithoutMeshInputNameIt(t *testing.T) {
+	passing := func(argument string) string {
+		return writeSource(t, "main.c", `#include <stdio.h>
+#include "idlemesh.h"
+MESH_KERNEL(k, uint32_t i, int *row, const int *x) { *row = x[i]; }
+int main(void) {
+  int array[1] = {0};
+  mesh_buffer buffer = mesh_alloc(sizeof array);
+  mesh_items items = {.count = 1, .rows = mesh_alloc(4), .row_size = 4};
+  char why[512];
+  if (mesh_map(k, &items, `+argument+`)) puts(mesh_error(why, sizeof why));
+}
+`)
+	}
+	const want = "mesh_input(buffer, size)"
+	module, err := load(t, passing("buffer"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := runner(t, module)(""); !strings.Contains(got, want) {
+		t.Errorf("a buffer gets %q", got)
+	}
+	compile := exec.Command("clang-14", "--target=wasm32-wasi", "-I../../../sandbox/guest/c", "-fsyntax-only",
+		filepath.Join(passing("array"), "main.c"))
+	if said, err := compile.CombinedOutput(); err == nil || !strings.Contains(string(said), want) {
+		t.Errorf("an array gets %v: %s", err, said)
 	}
 }
 

@@ -68,9 +68,12 @@ func (c ruleChecker) checkInstruction(code []instruction, here caller) *Refusal 
 		if here.callee == "" {
 			here.callee = in.callee.name()
 		}
+		if prints(here.callee) {
+			return here.refuse("prints", "print in main, which can also call the kernel for one item")
+		}
 		return c.checkFunction(in.callee, here)
 	case in.Opcode == opCallIndirect && here.callee != "":
-		return here.refuse("uses a pointer to a function", "call functions directly, and do not print in a kernel")
+		return here.refuse("uses a pointer to a function", "move that call to main, or write a function of your own for it")
 	case in.Opcode == opCallIndirect:
 		return here.refuse("uses a pointer to a function", "call functions directly, for example from a switch")
 	case in.Opcode == opMemorySize || in.Opcode == opMemoryGrow:
@@ -80,6 +83,17 @@ func (c ruleChecker) checkInstruction(code []instruction, here caller) *Refusal 
 			"make the variable constant, or pass its value as an argument or an input")
 	}
 	return nil
+}
+
+// prints reports whether a function of C's or Rust's library prints. The first rule that such a function breaks is that
+// of pointers to functions, which would mislead its caller. clang replaces printf with some of the others.
+func prints(name string) bool {
+	switch name {
+	case "printf", "iprintf", "__small_printf", "vprintf", "fprintf", "fiprintf", "__small_fprintf", "puts", "fputs",
+		"putchar", "putc", "fputc", "fwrite", "perror", "std::io::stdio::_print", "std::io::stdio::_eprint":
+		return true
+	}
+	return false
 }
 
 // readsVariable reports whether the last instruction loads from a fixed address outside the read-only data. Other

@@ -40,5 +40,10 @@ static inline void mesh__explain(char *text, size_t size, const char *message) {
     mesh__append(text, size, notes++ ? "; " : " (", size);
     mesh__append(text, size, hint->text, size);
   }
+  // A mesh_buffer is an integer, so mesh_map cannot tell one from a number.
+  if (strstr(message, "it reads outside its inputs") || strstr(message, "it uses an address that is not aligned")) {
+    mesh__append(text, size, notes++ ? "; " : " (", size);
+    mesh__append(text, size, "each pointer parameter needs mesh_input(buffer, size), not the buffer itself", size);
+  }
   if (notes) mesh__append(text, size, ")", size);
 }

@@ -78,12 +78,16 @@ static inline mesh_argument mesh__f64(double v) {
   return a;
 }
 
-// MESH__ARGUMENT has no default, so that a pointer into the module's memory is an error at compile time.
+// No value has the type of this parameter, so a pointer into the module's memory is an error at compile time. The
+// compiler shows the type's name and the line of the declaration, which therefore say what to do.
+typedef struct { char unused; } number_or_mesh_input;
+mesh_argument mesh__other(number_or_mesh_input); // Copy the data to a buffer, and pass mesh_input(buffer, size).
+
 #define MESH__ARGUMENT(x)                                                                                    \
   _Generic((x), mesh_argument: mesh__same, float: mesh__f32, double: mesh__f64, long long: mesh__i64,        \
            unsigned long long: mesh__i64, long: mesh__i32, unsigned long: mesh__i32, int: mesh__i32,         \
            unsigned: mesh__i32, short: mesh__i32, unsigned short: mesh__i32, char: mesh__i32,                \
-           signed char: mesh__i32, unsigned char: mesh__i32, _Bool: mesh__i32)(x)
+           signed char: mesh__i32, unsigned char: mesh__i32, _Bool: mesh__i32, default: mesh__other)(x)
 
 // A list of arguments is padded with mesh__end, whose type is 0.
 #define mesh__end ((mesh_argument){0, 0, 0, 0})

@@ -142,7 +142,7 @@ func defers() { defer Main() } // refused: cannot defer
 func spawns() { go Main() } // refused: no goroutines
 
 //idlemesh:kernel
-func formats(n int) int { return len(strconv.Itoa(n)) } // refused: in the call of strconv.Itoa, at 
+func formats(n int) int { return len(strconv.Itoa(n)) } // refused: in the call of strconv.Itoa, at
 
 //idlemesh:kernel
 func choosesFunction(n uint) int {
