@@ -2,66 +2,106 @@ package array
 
 import (
 	"errors"
-	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"unsafe"
 
+	"idlemesh/gpu/array/internal/npz"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/npy"
 )
 
-const inSandbox = runtime.GOOS == "wasip1"
+// An npySource is a .npy file, which may be a member of an archive.
+type npySource struct {
+	path     string
+	header   npy.Header
+	contents io.ReaderAt
+	offset   int64 // of the first element in contents
+	isExact  bool
 
-// Load reads a file that numpy.save has written, with booleans or numbers of any width. Integers must fit in int32.
-// Floats of 64 bits are rounded to 32, with a notice on standard error. A float32 file under /in goes straight to the
-// device.
-//
-// With an error, Load returns a failed array, so one check at the end of a computation covers it too.
-func Load(path string) (*Array, error) { return load(path, false) }
-
-// LoadExact is like Load, except that a file of uint32, int64, uint64 or float64 gives an array of that type, for
-// [Map]. It fails for complex128.
-func LoadExact(path string) (*Array, error) { return load(path, true) }
-
-func load(path string, isExact bool) (*Array, error) {
-	a := try(func() (a *Array) {
-		file, err := os.Open(path)
-		if inSandbox && errors.Is(err, fs.ErrNotExist) {
-			inputs, _ := filepath.Glob("/in/*")
-			abort.Errorf("%w; the job has %v, and submit --input NAME=FILE adds /in/NAME", err, inputs)
-		}
-		abort.On(err)
-		defer file.Close()
-		if err := abort.Catch(func() { a = readNPY(file, isExact) }); err != nil {
-			abort.Errorf("%s: %w", path, err)
-		}
-		return a
-	})
-	return a, a.Err()
+	// input names the task's input that holds the contents uncompressed, from inputOffset on. It may be empty.
+	input       string
+	inputOffset int64
+	// verify aborts if the contents do not match their checksum. It is nil if they have none.
+	verify func()
 }
 
-func readNPY(file *os.File, isExact bool) *Array {
-	stat, err := file.Stat()
-	abort.On(err)
-	if stat.IsDir() {
-		abort.Errorf("this is a directory; name a .npy file in it")
+func openNPY(file *os.File, contents *io.SectionReader, isExact bool) *npySource {
+	s := &npySource{path: file.Name(), contents: contents, isExact: isExact}
+	s.header, s.offset = npy.ReadLarge(contents)
+	if name, isInput := strings.CutPrefix(filepath.Clean(s.path), "/in/"); isInput && inSandbox {
+		s.input = name
 	}
-	header, offset := npy.Read(io.NewSectionReader(file, 0, stat.Size()))
-	if t := DType(slices.Index(fileTypes(), header.Type)); isExact && t.isWide() {
-		return readWideFile(file, header, offset, t)
+	return s
+}
+
+func openMember(file *os.File, member *npz.Member, isExact bool) *npySource {
+	s := openNPY(file, member.Contents, isExact)
+	s.inputOffset = member.Offset
+	s.verify = member.Verify
+	if member.IsCompressed {
+		s.input = ""
+	}
+	return s
+}
+
+func (s *npySource) shape() []int { return s.header.Shape }
+
+func (s *npySource) readAll() *Array {
+	if err := abort.Catch(func() { count(s.shape()) }); err != nil {
+		abort.Errorf("%w; read a range of rows with LoadRows", err)
+	}
+	a := s.read(s.shape(), s.offset)
+	if s.verify != nil {
+		s.verify()
+	}
+	return a
+}
+
+func (s *npySource) readRows(start, n int) *Array {
+	shape := replaced(s.shape(), 0, n)
+	size := int64(s.header.ElementSize())
+	if !s.header.ColumnMajor {
+		return s.read(shape, s.offset+int64(start)*int64(count(shape[1:]))*size)
+	}
+	part := *s
+	part.input = ""
+	part.contents = stridedReader{s.contents, s.offset + int64(start)*size, int64(n) * size, int64(s.shape()[0]) * size}
+	return part.read(shape, 0)
+}
+
+// A stridedReader joins runs of bytes that begin a stride apart, such as a range of rows in each column of a file.
+type stridedReader struct {
+	from                  io.ReaderAt
+	start, length, stride int64
+}
+
+func (r stridedReader) ReadAt(data []byte, offset int64) (n int, err error) {
+	for n < len(data) && err == nil {
+		position := offset + int64(n)
+		run, within := position/r.length, position%r.length
+		var read int
+		read, err = r.from.ReadAt(data[n:min(len(data), n+int(r.length-within))], r.start+run*r.stride+within)
+		n += read
+	}
+	return n, err
+}
+
+// read returns the array of a shape whose elements begin at an offset.
+func (s *npySource) read(shape []int, offset int64) *Array {
+	header := s.header
+	if t := DType(slices.Index(fileTypes(), header.Type)); s.isExact && t.isWide() {
+		return s.readWide(t, shape, offset)
 	}
 	if header.Type == host.Float64 {
-		fmt.Fprintf(os.Stderr, "array: %s holds float64, which is rounded to float32\n", file.Name())
+		noticeAbout(s.path, "holds float64, which is rounded to float32")
 	}
-	a := readNumbers(file, header, offset, int(stat.Size()-offset)/header.Type.Size())
+	a := s.readNumbers(offset, count(shape)*header.ElementSize()/header.Type.Size())
 	switch {
 	case header.Type == host.Bool:
 		a = a.as(Bool)
@@ -69,10 +109,11 @@ func readNPY(file *os.File, isExact bool) *Array {
 		a = a.fromPairs()
 	}
 	if header.ColumnMajor {
-		slices.Reverse(header.Shape)
-		return a.Reshape(header.Shape...).T()
+		reversed := slices.Clone(shape)
+		slices.Reverse(reversed)
+		return a.Reshape(reversed...).T()
 	}
-	return a.Reshape(header.Shape...)
+	return a.Reshape(shape...)
 }
 
 // fileTypes returns the type in which a file holds each DType.
@@ -83,36 +124,31 @@ func fileTypes() []host.Type {
 	}
 }
 
-func readWideFile(file *os.File, header npy.Header, offset int64, t DType) *Array {
-	if header.Complex || header.BigEndian || header.ColumnMajor && len(header.Shape) > 1 {
+func (s *npySource) readWide(t DType, shape []int, offset int64) *Array {
+	if s.header.Complex || s.header.BigEndian || s.header.ColumnMajor && len(shape) > 1 {
 		abort.Errorf("an array of %v must be real, little-endian and row-major; save np.ascontiguousarray(a, '<%c%d'), "+
 			"or a.view('f8') if it is complex", t, t.String()[0], t.wideSize())
 	}
-	n, size := count(header.Shape), t.wideSize()
-	if name, isInput := strings.CutPrefix(filepath.Clean(file.Name()), "/in/"); isInput && inSandbox && n >= transferLen {
-		return wideArray(t, graph().Input(name, offset, []int{n * size / wordSize}).AsWords(), header.Shape)
+	n, size := count(shape), t.wideSize()
+	if s.input != "" && n >= transferLen {
+		return wideArray(t, graph().Input(s.input, s.inputOffset+offset, []int{n * size / wordSize}).AsWords(), shape)
 	}
 	buffer := make([]byte, min(n, transferLen)*size)
-	return uploadWide(t, header.Shape, func(start, end int) []byte {
-		data := buffer[:(end-start)*size]
-		_, err := file.ReadAt(data, offset+int64(start*size))
-		abort.On(err)
-		return data
+	return uploadWide(t, shape, func(start, end int) []byte {
+		return s.fill(buffer[:(end-start)*size], offset+int64(start*size))
 	})
 }
 
-// readNumbers returns the n numbers at an offset of a file as a vector.
-func readNumbers(file *os.File, header npy.Header, offset int64, n int) *Array {
-	name, isInput := strings.CutPrefix(filepath.Clean(file.Name()), "/in/")
-	if isInput && inSandbox && header.Type == host.Float32 && !header.BigEndian && n >= transferLen {
-		return floats(graph().Input(name, offset, []int{n}))
+// readNumbers returns the n numbers at an offset as a vector.
+func (s *npySource) readNumbers(offset int64, n int) *Array {
+	header := s.header
+	if s.input != "" && header.Type == host.Float32 && !header.BigEndian && n >= transferLen {
+		return floats(graph().Input(s.input, s.inputOffset+offset, []int{n}))
 	}
 	size := header.Type.Size()
 	buffer := reinterpret[byte](make([]uint64, min(n, transferLen)+1)) // The words align it for every type.
 	return upload(n, func(start, end int) any {
-		data := buffer[:(end-start)*size]
-		_, err := file.ReadAt(data, offset+int64(start*size))
-		abort.On(err)
+		data := s.fill(buffer[:(end-start)*size], offset+int64(start*size))
 		if header.BigEndian {
 			for number := range slices.Chunk(data, size) {
 				slices.Reverse(number)
@@ -120,6 +156,14 @@ func readNumbers(file *os.File, header npy.Header, offset int64, n int) *Array {
 		}
 		return decode(header.Type, data)
 	})
+}
+
+// fill reads the bytes at an offset into data, and returns it.
+func (s *npySource) fill(data []byte, offset int64) []byte {
+	if n, err := s.contents.ReadAt(data, offset); n < len(data) {
+		abort.On(err)
+	}
+	return data
 }
 
 // decode returns little-endian data as a slice that a converter takes.

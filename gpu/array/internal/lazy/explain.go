@@ -12,7 +12,8 @@ func (g *Graph) explain(err error) error {
 	if strings.Contains(err.Error(), "device memory") {
 		mebibytes := 4 * float64(array.Count(g.current)) / (1 << 20)
 		return fmt.Errorf("no memory is left to compute an array of shape %v (%.0f MiB); raise submit's --min-vram, have "+
-			"the provider of a CPU raise --cpu-memory, or work on slices: %w", g.current, mebibytes, err)
+			"the provider of a CPU raise --cpu-memory, or work on fewer rows at a time, which LoadRows reads from a "+
+			"file: %w", g.current, mebibytes, err)
 	}
 	return fmt.Errorf("this or an earlier operation has failed: %w", err)
 }

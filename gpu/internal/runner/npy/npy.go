@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,8 +42,22 @@ type Header struct {
 	ColumnMajor bool
 }
 
+// IsFile reports whether a file begins as a .npy file does.
+func IsFile(file io.ReaderAt) bool {
+	var prefix [len(magic)]byte
+	n, _ := file.ReadAt(prefix[:], 0)
+	return string(prefix[:n]) == magic
+}
+
 // Read returns a file's header and the offset of its elements. It checks that the rest of the file is exactly those.
 func Read(file *io.SectionReader) (h Header, start int64) {
+	h, start = ReadLarge(file)
+	array.Count(h.Shape)
+	return h, start
+}
+
+// ReadLarge is like Read, except that only each row must be small enough for an array, and not the whole.
+func ReadLarge(file *io.SectionReader) (h Header, start int64) {
 	var prefix [12]byte
 	if n, _ := file.ReadAt(prefix[:], 0); n < len(prefix) || string(prefix[:len(magic)]) != magic {
 		abort.Errorf("not a .npy file; write it with numpy.save")
@@ -60,14 +75,27 @@ func Read(file *io.SectionReader) (h Header, start int64) {
 	abort.On(err)
 	h.parse(strings.ReplaceAll(string(text), " ", ""))
 
-	want := int64(array.Count(h.Shape) * h.Type.Size())
-	if h.Complex {
-		want *= 2
+	want := int64(h.ElementSize())
+	if len(h.Shape) > 0 {
+		rows := int64(array.Count(h.Shape[:1]))
+		want *= int64(array.Count(h.Shape[1:]))
+		if rows > math.MaxInt64/max(want, 1) {
+			abort.Errorf("shape %v has more elements than a file can hold", h.Shape)
+		}
+		want *= rows
 	}
 	if have := file.Size() - start; have != want {
 		abort.Errorf("an array of dtype %q and shape %v needs %d bytes, but the file has %d", h.DType(), h.Shape, want, have)
 	}
 	return h, start
+}
+
+// ElementSize returns the bytes of an element.
+func (h Header) ElementSize() int {
+	if h.Complex {
+		return 2 * h.Type.Size()
+	}
+	return h.Type.Size()
 }
 
 // parse reads the Python dictionary of a header, from which spaces have been removed.

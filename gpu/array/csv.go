@@ -1,0 +1,51 @@
+package array
+
+import (
+	"io"
+
+	"idlemesh/gpu/array/internal/table"
+)
+
+// A tableSource is a CSV file or another table of numbers, or one of its columns.
+type tableSource struct {
+	path    string
+	table   *table.Table
+	isExact bool
+}
+
+func openTable(path string, contents *io.SectionReader, column string, isExact bool) tableSource {
+	return tableSource{path, table.Scan(contents, column), isExact}
+}
+
+func (s tableSource) shape() []int { return s.table.Shape }
+
+func (s tableSource) readAll() *Array { return s.readRows(0, s.shape()[0]) }
+
+func (s tableSource) readRows(start, n int) *Array {
+	notices := s.table.Notices
+	if !s.table.IsInteger {
+		notices = append(notices, s.table.CheckFloats(s.isExact)...)
+	}
+	for _, text := range notices {
+		noticeAbout(s.path, text)
+	}
+	shape := replaced(s.shape(), 0, n)
+	first := start * count(shape[1:])
+	if s.table.IsInteger {
+		return uploadCells(s, Int64, shape, first, s.table.Integers)
+	}
+	return uploadCells(s, Float64, shape, first, s.table.Floats)
+}
+
+// uploadCells returns an array with the cells from the given one on. Its type is t if the source is exact.
+func uploadCells[T int64 | float64](s tableSource, t DType, shape []int, first int, read func(int, []T)) *Array {
+	buffer := make([]T, min(count(shape), transferLen))
+	cells := func(start, end int) []T {
+		read(first+start, buffer[:end-start])
+		return buffer[:end-start]
+	}
+	if s.isExact {
+		return uploadWide(t, shape, func(start, end int) []byte { return reinterpret[byte](cells(start, end)) })
+	}
+	return upload(count(shape), func(start, end int) any { return cells(start, end) }).Reshape(shape...)
+}

@@ -1,0 +1,255 @@
+package table
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"idlemesh/gpu/internal/runner/abort"
+)
+
+func (e example) String() string {
+	return fmt.Sprintf("line %d, column %d: %.40q", e.line, e.column+1, e.cell)
+}
+
+// A scanner holds what the first pass has learned so far.
+type scanner struct {
+	*Table
+	records *recordReader
+	header  []string
+	isNamed bool // one column was selected by its name
+	rows    int
+	columns []column
+
+	// The widest row has the most values, and the shortest has the fewest cells, including empty ones.
+	widest, shortest rowLength
+	point, comma     example // the first number with each decimal mark
+	isMarkCertain    bool    // some mark cannot be a thousands separator
+}
+
+type rowLength struct{ cells, line int }
+
+type column struct {
+	hasDecimals          bool
+	missing              tally
+	inexact32, inexact64 example
+}
+
+// Scan checks a file. If name is not empty, the first row is the header, and only the column with that name is read.
+func Scan(file *io.SectionReader, name string) *Table {
+	s := scanner{Table: &Table{file: file}, records: newRecordReader(file), isNamed: name != ""}
+	s.shortest.cells = math.MaxInt
+	cells := s.records.next()
+	if cells != nil && (s.isNamed || s.isHeader(cells)) {
+		s.readHeader(cells, name)
+		cells = s.records.next()
+	}
+	for ; cells != nil; cells = s.records.next() {
+		s.addRow(cells)
+	}
+	if s.rows == 0 {
+		abort.Errorf("the file has no rows of numbers; write it with numpy.save or as CSV")
+	}
+	s.checkDecimalMark()
+	s.finish()
+	return s.Table
+}
+
+func (s *scanner) noticef(format string, args ...any) {
+	s.Notices = append(s.Notices, fmt.Sprintf(format, args...))
+}
+
+// isHeader reports whether the first row names the columns.
+func (s *scanner) isHeader(cells []string) bool {
+	cells = cells[:filledLen(cells)]
+	if cells[0] == "" && countsUp(cells[1:]) {
+		return true
+	}
+	hasText, hasNumbers := false, false
+	for _, cell := range cells {
+		kind, _ := parseCell(cell)
+		// A cell such as "5%" or "1,234.5" is a value that cannot be read, and must not be skipped as a name.
+		isValue := kind != text || strings.ContainsAny(cell, "0123456789") && !strings.ContainsFunc(cell, unicode.IsLetter)
+		hasText = hasText || !isValue
+		hasNumbers = hasNumbers || isValue && kind != missing
+	}
+	switch {
+	case hasNumbers && (hasText || cells[0] == ""):
+		abort.Errorf("line %d has both numbers and text or an empty first cell, so it may be a header or a row; begin "+
+			"the file with a header in which every name has a letter", s.records.line)
+	case len(cells) > 1 && countsUp(cells):
+		s.noticef("begins with the row 0, 1, ..., which is read as data; if pandas wrote it, pass header=False to to_csv")
+	}
+	return hasText
+}
+
+// countsUp reports whether the cells are 0, 1 and so on, which are the names that pandas gives to columns by default.
+func countsUp(cells []string) bool {
+	for i, cell := range cells {
+		if cell != strconv.Itoa(i) {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *scanner) readHeader(cells []string, name string) {
+	const maxListed = 20
+	s.hasHeader = true
+	s.header = slices.Clone(cells[:filledLen(cells)])
+	s.widest = rowLength{len(s.header), s.records.line}
+	listed := s.header[:min(len(s.header), maxListed)]
+	if s.isNamed {
+		s.start = slices.Index(s.header, name)
+		if s.start < 0 || slices.Contains(s.header[s.start+1:], name) {
+			abort.Errorf("line %d must name exactly one column %q, but begins with %.40q", s.records.line, name, listed)
+		}
+		return
+	}
+	s.noticef("has the header %.40q on line %d, which is skipped", listed, s.records.line)
+	if len(s.header) > 1 && (s.header[0] == "" || s.header[0] == "Unnamed: 0") {
+		s.start = 1
+		s.noticef("has a first column without a name, which is skipped as an index")
+	}
+}
+
+func (s *scanner) addRow(cells []string) {
+	line := s.records.line
+	s.rows++
+	if len(cells) < s.shortest.cells {
+		s.shortest = rowLength{len(cells), line}
+	}
+	if filled := filledLen(cells); filled > s.widest.cells {
+		if s.hasHeader {
+			s.refuseLengths(s.widest, rowLength{filled, line})
+		}
+		s.widest = rowLength{filled, line}
+	}
+	if s.shortest.cells < s.widest.cells {
+		s.refuseLengths(s.shortest, s.widest)
+	}
+	end := len(cells)
+	if s.isNamed {
+		end = s.start + 1
+	}
+	for len(s.columns) < end {
+		s.columns = append(s.columns, column{})
+	}
+	for i := s.start; i < end; i++ {
+		s.addCell(example{line, i, cells[i]})
+	}
+}
+
+func (s *scanner) refuseLengths(short, long rowLength) {
+	abort.Errorf("line %d has %d cells, but line %d has %d, with %q as the separator; give all rows the same length, "+
+		"and remove titles and notes", short.line, short.cells, long.line, long.cells, s.records.separator)
+}
+
+func (s *scanner) addCell(e example) {
+	// A number of this length has at most seven digits and a point, which float32 keeps about as well as it is written.
+	const shortNumberLen = 8
+	c := &s.columns[e.column]
+	kind, value := parseCell(e.cell)
+	rounded := float64(float32(value))
+	switch kind {
+	case text:
+		abort.Errorf("%v is not a number; write plain numbers, without units or thousands separators, remove rows of "+
+			"text, or load one column by adding its name to the path", e)
+	case outOfRange:
+		abort.Errorf("%v is too large for float64; scale the column", e)
+	case missing:
+		c.missing.add(1, e.line)
+		return
+	case integer:
+		if c.inexact32.line == 0 && !isExactly(e.cell, rounded) {
+			c.inexact32 = e
+		}
+		if c.inexact64.line == 0 && !isExactly(e.cell, value) {
+			c.inexact64 = e
+		}
+	case decimal:
+		c.hasDecimals = true
+		s.addDecimalMark(e)
+	}
+	if rounded != value && (kind == integer || len(strings.TrimPrefix(e.cell, "-")) > shortNumberLen) {
+		s.floats.rounded32 = true
+	}
+	if math.IsInf(rounded, 0) && !math.IsInf(value, 0) {
+		s.floats.overflow32 = cmp.Or(s.floats.overflow32, e)
+	}
+}
+
+func (s *scanner) addDecimalMark(e example) {
+	mark := strings.IndexByte(e.cell, '.')
+	first := &s.point
+	if mark < 0 {
+		mark = strings.IndexByte(e.cell, ',')
+		first = &s.comma
+	}
+	if mark < 0 {
+		return
+	}
+	if first.line == 0 {
+		*first = e
+	}
+	s.isMarkCertain = s.isMarkCertain || !mayBeThousands(e.cell, mark)
+}
+
+// checkDecimalMark aborts if a mark may separate thousands. For a point that is only suspected between semicolons,
+// which spreadsheets write where the comma is the decimal mark.
+func (s *scanner) checkDecimalMark() {
+	if s.point.line > 0 && s.comma.line > 0 {
+		abort.Errorf("%v has a point, but %v has a comma; use one decimal mark, and no thousands separators",
+			s.point, s.comma)
+	}
+	suspect := s.comma
+	if s.records.separator == ';' {
+		suspect = cmp.Or(s.comma, s.point)
+	}
+	if suspect.line > 0 && !s.isMarkCertain {
+		abort.Errorf("%v may have a decimal mark or a thousands separator; save the file without thousands separators, "+
+			"or with more than three decimals", suspect)
+	}
+}
+
+// finish derives the shape, the type and the notices from all rows.
+func (s *scanner) finish() {
+	s.end = s.widest.cells
+	s.Shape = []int{s.rows, s.end - s.start}
+	if s.isNamed {
+		s.end = s.start + 1
+		s.Shape = s.Shape[:1]
+	}
+	s.IsInteger = true
+	var absent tally
+	for _, c := range s.columns[s.start:s.end] {
+		if c.missing.count > 0 {
+			absent.add(c.missing.count, c.missing.line)
+			absent.line = min(absent.line, c.missing.line)
+		}
+		s.IsInteger = s.IsInteger && !c.hasDecimals && c.missing.count == 0
+		if !c.hasDecimals {
+			s.floats.inexact32 = cmp.Or(s.floats.inexact32, c.inexact32)
+			s.floats.inexact64 = cmp.Or(s.floats.inexact64, c.inexact64)
+		}
+	}
+	s.noticeTally(absent, "missing values, which become NaN")
+	s.noticeTally(s.records.emptyRows, "rows without values, which are skipped")
+	if s.widest.cells == 1 { // In a single column, a blank line may stand for a missing value.
+		s.noticeTally(s.records.blankLines, "blank lines, which are skipped")
+	}
+	if s.records.comments > 0 {
+		s.noticef("begins with comments, which are skipped: %d", s.records.comments)
+	}
+}
+
+func (s *scanner) noticeTally(t tally, what string) {
+	if t.count > 0 {
+		s.noticef("has %s: %d, the first on line %d", what, t.count, t.line)
+	}
+}

@@ -1,0 +1,115 @@
+package table
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"idlemesh/gpu/internal/runner/abort"
+)
+
+// describe returns a file's shape, cells and notices, or its error.
+func describe(file, column string) (description string) {
+	err := abort.Catch(func() {
+		t := Scan(io.NewSectionReader(strings.NewReader(file), 0, int64(len(file))), column)
+		n := t.Shape[0] * (t.end - t.start)
+		if t.IsInteger {
+			cells := make([]int64, n)
+			t.Integers(0, cells)
+			description = fmt.Sprint(t.Shape, " int ", cells, t.Notices)
+			return
+		}
+		cells := make([]float64, n)
+		t.Floats(0, cells)
+		description = fmt.Sprint(t.Shape, cells, append(t.Notices, t.CheckFloats(false)...))
+	})
+	if err != nil {
+		return err.Error()
+	}
+	return description
+}
+
+func inUTF16(order binary.ByteOrder, text string) string {
+	data, _ := binary.Append(nil, order, utf16.Encode([]rune("\ufeff"+text)))
+	return string(data)
+}
+
+func variants() []string {
+	return []string{
+		"1.5,2\n-3,4\n", "1.5,2\r\n-3,4", "1.5,2\r-3,4\r", "\ufeff1.5,2\n-3,4\n", "a,b\n1.5,2\n-3,4\n",
+		"1.5\t2\n-3\t4\n", "1.5|2\n-3|4\n", "a;b\n1,5;2\n-3;4\n", "sep=;\n1,5;2\n-3;4\n", "\"1,5\",2\n-3,\"4\"\n",
+		"\n1.5,2\n\n,\n-3,4\n \n", "a,b,\n1.5,2,\n-3,4,\n", "1.5,2,,\n-3,4\n", ",a,b\n0,1.5,2\n1,-3,4\n",
+		",0,1\nx,1.5,2\ny,-3,4\n", "# a b\n 1.5e+00   2 \n-3 4\n", " 1.5 , 2\n-3, +4\n", "\"a;\nb\",\xe9\n1.5,2\n-3,4\n",
+		inUTF16(binary.LittleEndian, "a😀\tb\r\n1.5\t2\r\n-3\t4\r\n"), inUTF16(binary.BigEndian, "1.5,2\n-3,4"),
+	}
+}
+
+func TestVariantsGiveTheSameCells(t *testing.T) {
+	for _, file := range variants() {
+		if have := describe(file, ""); !strings.HasPrefix(have, "[2 2] [1.5 2 -3 4]") {
+			t.Errorf("%q gives %s", file, have)
+		}
+	}
+}
+
+func TestNoticesAndErrors(t *testing.T) {
+	for _, test := range []struct{ file, column, want string }{
+		{"9007199254740993,1\n", "", "[1 2] int [9007199254740993 1]"},
+		{"1\t\t3\n#N/A\t5\t\n", "", "[1 NaN 3 NaN 5 NaN] [has missing values, which become NaN: 3, the first on line 1"},
+		{"1\n\n2\n", "", "blank lines, which are skipped: 1, the first on line 2"},
+		{"1,2\n,\n", "", "rows without values"},
+		{",a\n7,1\n", "", "skipped as an index"},
+		{"0,1\n5,6\n", "", "header=False"},
+		{"0.123456789\n", "", "rounded to float32"},
+		{"who,time,x\nAda,1700000001,0.5\n", "time", "[1] int [1700000001]"},
+		{"a,b\n1,2\n", "c", `one column "c", but begins with ["a" "b"]`},
+		{"a,a\n1,2\n", "a", "exactly one column"},
+		{"time,x\n1700000001,0.5\n", "", `line 2, column 1: "1700000001" is an integer that float32 would round`},
+		{"99999999999999999999\n", "", "does not fit in int64"},
+		{"1e39\n", "", "too large for float32"},
+		{"1e999\n", "", "too large for float64"},
+		{"# c\na,b\n1,x\n", "", `line 3, column 2: "x" is not a number`},
+		{"5%\n6\n", "", `line 1, column 1: "5%" is not a number`},
+		{"1\n0x10p0\n", "", "is not a number"},
+		{"id,2020\n1,2\n", "", "may be a header or a row"},
+		{"1,2\n3\n4,5\n", "", "line 2 has 1 cells, but line 1 has 2"},
+		{"Title\n1,2\n3,4\n", "", "line 1 has 1 cells, but line 2 has 2"},
+		{"1,234;5\n", "", "thousands separator"},
+		{"1.234;5\n", "", "thousands separator"},
+		{"1.234;5,5\n", "", "one decimal mark"},
+		{"1,2\n3,\"4\n5,6\n", "", "line 2: extraneous or missing"},
+		{"1\n\"" + strings.Repeat("1", maxRowSize+bufferSize), "", "after line 1 is longer than 16 MiB"},
+		{"a,b\n", "", "no rows"},
+		{"", "", "no rows"},
+		{"\x1f\x8b\x08\x00", "", "unpack it"},
+	} {
+		if have := describe(test.file, test.column); !strings.Contains(have, test.want) {
+			t.Errorf("%.60q gives %s, want %s", test.file, have, test.want)
+		}
+	}
+}
+
+// FuzzScan checks that the second pass can read whatever the first one accepts.
+func FuzzScan(f *testing.F) {
+	const mutations, alphabet = 20, "01.,;\t \"\r\n#-ea\xff"
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, file := range variants() {
+		for range mutations {
+			mutated := []byte(file)
+			mutated[random.IntN(len(file))] = alphabet[random.IntN(len(alphabet))]
+			f.Add(string(mutated))
+		}
+	}
+	f.Fuzz(func(t *testing.T, file string) {
+		for _, column := range []string{"", "a"} {
+			have := describe(file, column)
+			if strings.HasPrefix(have, "the file has changed") || strings.HasPrefix(have, "runtime error") {
+				t.Errorf("%q gives %s", file, have)
+			}
+		}
+	})
+}

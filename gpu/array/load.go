@@ -1,0 +1,122 @@
+package array
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"idlemesh/gpu/array/internal/npz"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/npy"
+)
+
+const inSandbox = runtime.GOOS == "wasip1"
+
+// Load reads a .npy file, a .npz archive or a table of numbers such as a CSV file, which it tells apart by their
+// contents. A name after the path of the file selects an array of an archive or a column of a table: "/in/data/x" is
+// NumPy's np.load("/in/data")["x"].
+//
+// Integers must fit in int32. Floats of 64 bits are rounded to 32, with a notice on standard error. Uncompressed
+// float32 under /in goes straight to the device.
+//
+// With an error, Load returns a failed array, so one check at the end of a computation covers it too.
+func Load(path string) (*Array, error) { return load(path, nil, false) }
+
+// LoadExact is like Load, except that a file of uint32, int64, uint64 or float64 gives an array of that type, for
+// [Map]. A table gives int64 or float64. It fails for complex128.
+func LoadExact(path string) (*Array, error) { return load(path, nil, true) }
+
+// LoadRows is like Load followed by At(Range(start, end)), but only those rows take device memory. The file may
+// therefore be larger than the device, and than the largest array.
+func LoadRows(path string, start, end int) (*Array, error) {
+	return load(path, &span{start, end, 1}, false)
+}
+
+// FileShape returns the shape of the array that Load would return. It needs no device memory.
+func FileShape(path string) (shape []int, err error) {
+	err = catch(func() { withFile(path, false, func(s arrayFile) { shape = s.shape() }) })
+	return shape, err
+}
+
+// An arrayFile is an array in an open file.
+type arrayFile interface {
+	shape() []int
+	readAll() *Array
+	// readRows takes a range that lies within the first axis.
+	readRows(start, n int) *Array
+}
+
+// load reads the given rows, or with nil the whole array.
+func load(path string, rows *span, isExact bool) (*Array, error) {
+	a := try(func() (a *Array) {
+		withFile(path, isExact, func(s arrayFile) {
+			switch {
+			case rows == nil:
+				a = s.readAll()
+			case len(s.shape()) == 0:
+				abort.Errorf("a single number has no rows; read it with Load")
+			default:
+				selected := rows.resolve(s.shape()[0])
+				a = s.readRows(selected.Start, selected.Count)
+			}
+		})
+		return a
+	})
+	return a, a.Err()
+}
+
+// withFile calls use with the array at a path, and adds the path to its errors.
+func withFile(path string, isExact bool, use func(arrayFile)) {
+	filePath, name := splitPath(path)
+	file, err := os.Open(filePath)
+	if inSandbox && errors.Is(err, fs.ErrNotExist) {
+		inputs, _ := filepath.Glob("/in/*")
+		abort.Errorf("%w; the job has %v, and submit --input NAME=FILE adds /in/NAME", err, inputs)
+	}
+	abort.On(err)
+	defer file.Close()
+	if err := abort.Catch(func() { use(openFile(file, name, isExact)) }); err != nil {
+		abort.Errorf("%s: %w", filePath, err)
+	}
+}
+
+// splitPath separates the path of a file from the name of an array or a column that may follow it.
+func splitPath(path string) (file, name string) {
+	for file = path; file != ""; file = file[:max(0, strings.LastIndex(file, "/"))] {
+		stat, err := os.Stat(file)
+		if err != nil {
+			continue
+		}
+		if stat.IsDir() {
+			break
+		}
+		return file, strings.TrimPrefix(path[len(file):], "/")
+	}
+	return path, ""
+}
+
+func openFile(file *os.File, name string, isExact bool) arrayFile {
+	stat, err := file.Stat()
+	abort.On(err)
+	if stat.IsDir() {
+		abort.Errorf("this is a directory; name a file in it")
+	}
+	contents := io.NewSectionReader(file, 0, stat.Size())
+	switch {
+	case npz.IsArchive(contents):
+		return openMember(file, npz.Open(contents, name), isExact)
+	case !npy.IsFile(contents):
+		return openTable(file.Name(), contents, name, isExact)
+	case name != "":
+		abort.Errorf("a .npy file holds one array, which has no name; remove %q from the path", "/"+name)
+	}
+	return openNPY(file, contents, isExact)
+}
+
+// noticeAbout tells the user of something that Load has changed in a file's data, or left out.
+func noticeAbout(path, text string) { fmt.Fprintf(os.Stderr, "array: %s %s\n", path, text) }
