@@ -62,5 +62,6 @@ func mayBeThousands(cell string, mark int) bool {
 // isExactly reports whether a float equals the integer in a cell.
 func isExactly(cell string, value float64) bool {
 	const safeFloat32 = 1 << 24
-	return math.Abs(value) < safeFloat32 || strconv.FormatFloat(math.Abs(value), 'f', 0, 64) == strings.TrimLeft(cell, "+-0")
+	value = math.Abs(value)
+	return value < safeFloat32 || strconv.FormatFloat(value, 'f', 0, 64) == strings.TrimLeft(cell, "+-0")
 }

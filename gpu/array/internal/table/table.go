@@ -1,8 +1,8 @@
 // Package table reads numbers from CSV, TSV and similar text, in memory that does not grow with the number of rows.
 //
 // Scan reads the file once to find its shape and its type, and to check every cell. The cells are then read in a second
-// pass. What is skipped gets a notice, and what could have two meanings is refused through package abort. A Table is not
-// safe for concurrent use.
+// pass. What is skipped gets a notice, and what could have two meanings is refused through package abort. A Table is
+// not safe for concurrent use.
 package table
 
 import (

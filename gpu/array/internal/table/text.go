@@ -12,8 +12,8 @@ import (
 
 const bufferSize = 64 << 10
 
-var errNotText = errors.New("this is neither a .npy file, a .npz archive nor text in UTF-8 or UTF-16; unpack it if it " +
-	"is compressed, or write it with numpy.save or as CSV")
+var errNotText = errors.New("this is neither a .npy file, a .npz archive nor text in UTF-8 or UTF-16; unpack it if " +
+	"it is compressed, or write it with numpy.save or as CSV")
 
 // openText returns a file's text as UTF-8 without a byte order mark, with a line feed at the end of each line. Bytes
 // that are not UTF-8 pass unchanged, because they can only be part of a name.
