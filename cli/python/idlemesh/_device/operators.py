@@ -1,5 +1,6 @@
 """Gives a few operators another form with the same results, because they would otherwise wait or be slow."""
 
+import functools
 import math
 from collections.abc import Sequence
 from typing import Any, cast
@@ -105,7 +106,7 @@ class Operators:
         if not all(isinstance(x, DeviceTensor) for x in (parameter, first, second)) or not parameter.numel():
             return None
         shape, _, _, dtype = parameter._value.layout
-        layout = Layout.of_shape((2, *shape), dtype)
+        layout = _layout_of_moments(shape, dtype)
         if parameter._value.parent is not None:
             return None
         whole = first._value.parent
@@ -121,6 +122,11 @@ class Operators:
         for i, moment in enumerate((first, second)):
             moment.rebind(self._dispatcher.call(aten.select.int, (state, 0, i), {}))
         return state
+
+
+@functools.lru_cache(maxsize=1024)  # Each step asks for that of every parameter.
+def _layout_of_moments(shape: tuple[int, ...], dtype: torch.dtype) -> Layout:
+    return Layout.of_shape((2, *shape), dtype)
 
 
 def _is_zeros(buffer: Buffer) -> bool:
