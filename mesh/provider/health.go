@@ -163,7 +163,9 @@ func (p *Provider) maintain(ctx context.Context, d *device, ready func()) {
 		p.warnOfFloor(d)
 		ready()
 		p.selfTestIfDue(ctx, d)
-		p.testCompilerIfDue(ctx, d)
+		if len(d.wake) == 0 { // A new benchmark comes first, because it needs the device before a job takes it.
+			p.testCompilerIfDue(ctx, d)
+		}
 		p.mu.Lock()
 		p.updateSpeedLocked(d)
 		wait := (d.health.due - p.now()).Duration()
