@@ -1,7 +1,9 @@
 package custom
 
 import (
+	"crypto/sha256"
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -94,6 +96,17 @@ func TestMutatedKernelsStayInTheirRows(t *testing.T) {
 	}
 	if accepted < int(*kernels) {
 		t.Errorf("only %d mutants have run", accepted)
+	}
+}
+
+// A check compares the reports of nodes of different releases. Only a change to the generator may change this digest.
+func TestFuelAndSitesOfFaultsAreFrozen(t *testing.T) {
+	digest := sha256.New()
+	for seed := range uint64(200) {
+		fmt.Fprintln(digest, trial.GenerateWild(seed).Interpret().Report)
+	}
+	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "d1b0a54b62de41f8"; got != want {
+		t.Errorf("the reports have the digest %s, want %s", got, want)
 	}
 }
 
