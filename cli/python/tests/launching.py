@@ -76,6 +76,8 @@ def _run(directory, source, main):
 
 
 def _exit_with(environment, *details):
+    # A child of the fork server inherits that start method, but a user's script begins with the platform's default.
+    multiprocessing.set_start_method(None, force=True)
     os.environ.clear()
     os.environ.update(environment)
     sys.path.append(os.path.dirname(__file__))  # Scripts import from here, and the launcher replaces sys.path[0].
