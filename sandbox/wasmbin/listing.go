@@ -48,8 +48,7 @@ func List(b []byte) (*Listing, error) {
 	if err := s.run(b, Rules{MayImport: anyImport}); err != nil {
 		return nil, err
 	}
-	const typeSection = 1
-	types := s.info.sections[typeSection]
+	types := s.info.sections[TypeSection]
 	l := &Listing{Types: b[types.at:types.end], Exports: map[string]uint32{}, scan: s}
 	functionNames, segmentNames := l.names()
 	for i, t := range s.funcs {
@@ -80,9 +79,8 @@ func (s *scan) reopenSection(id int) uint32 {
 }
 
 func (l *Listing) readExports() {
-	const exportSection = 7
 	s := l.scan
-	for range s.reopenSection(exportSection) {
+	for range s.reopenSection(ExportSection) {
 		name := s.name("export")
 		kind := Kind(s.u8())
 		index := s.u32()
@@ -93,9 +91,9 @@ func (l *Listing) readExports() {
 }
 
 func (l *Listing) readSegments(names map[uint32]string) {
-	const dataSection, passive, withMemory = 11, 1, 2
+	const DataSection, passive, withMemory = 11, 1, 2
 	s := l.scan
-	for i := range s.reopenSection(dataSection) {
+	for i := range s.reopenSection(DataSection) {
 		var address instr
 		kind := s.u32()
 		if kind == withMemory {
@@ -145,7 +143,6 @@ func readNames(subsection []byte, names map[uint32]string) {
 
 // Body returns the declarations of locals and the instructions of a function that the module defines.
 func (l *Listing) Body(function uint32) (locals []byte, code []Instruction) {
-	const codeSection = 10
 	s := l.scan
 	body := s.info.functions[int(function)-len(s.mod.Imports)].byteRange
 	s.seek(body)
@@ -156,7 +153,7 @@ func (l *Listing) Body(function uint32) (locals []byte, code []Instruction) {
 	for s.err == nil && len(s.frames) > 0 {
 		in := s.instr()
 		listed := Instruction{
-			Opcode: in.code, Operand: in.x, Address: in.at - s.info.sections[codeSection].at, Bytes: s.b[in.at:s.at],
+			Opcode: in.code, Operand: in.x, Address: in.at - s.info.sections[CodeSection].at, Bytes: s.b[in.at:s.at],
 		}
 		switch {
 		case in.code == opBlock || in.code == opLoop || in.code == opIf:

@@ -5,18 +5,10 @@ import (
 	"slices"
 
 	"idlemesh/gpu/custom"
+	"idlemesh/sandbox/wasmbin"
 )
 
 const (
-	typeSection     = 1
-	importSection   = 2
-	functionSection = 3
-	memorySection   = 5
-	globalSection   = 6
-	exportSection   = 7
-	codeSection     = 10
-	dataSection     = 11
-
 	functionType = 0x60
 	noResult     = 0x40
 	pageSize     = 1 << 16
@@ -37,23 +29,24 @@ func (t *translator) encode(name string) []byte {
 	signature := func(parameters ...byte) []byte {
 		return slices.Concat([]byte{functionType}, sized(parameters), []byte{0})
 	}
-	section(typeSection, signature(parameters...), signature(i32.encoding(), i64.encoding()))
+	section(wasmbin.TypeSection, signature(parameters...), signature(i32.encoding(), i64.encoding()))
 	var imports [][]byte
 	for _, function := range [...]string{"add", "min", "max"} {
 		imports = append(imports, slices.Concat(sized([]byte(custom.ImportModule)), sized([]byte(function)), []byte{0, 1}))
 	}
-	section(importSection, imports...)
-	section(functionSection, []byte{0})
-	section(memorySection, []byte{0, (constantsAddress+maxConstants)/pageSize + 1})
-	section(globalSection, append([]byte{i32.encoding(), 1}, constantExpression(custom.StackAddress+t.stackSize)...))
-	section(exportSection, append(sized([]byte(name)), 0, byte(len(imports))))
+	section(wasmbin.ImportSection, imports...)
+	section(wasmbin.FunctionSection, []byte{0})
+	section(wasmbin.MemorySection, []byte{0, (constantsAddress+maxConstants)/pageSize + 1})
+	stackTop := constantExpression(custom.StackAddress + t.stackSize)
+	section(wasmbin.GlobalSection, append([]byte{i32.encoding(), 1}, stackTop...))
+	section(wasmbin.ExportSection, append(sized([]byte(name)), 0, byte(len(imports))))
 	body, lines := t.encodeBody()
-	section(codeSection, sized(body))
+	section(wasmbin.CodeSection, sized(body))
 	for i := range lines {
 		lines[i].Offset += len(module) - len(body)
 	}
 	if len(t.data) > 0 {
-		section(dataSection, slices.Concat([]byte{0}, constantExpression(constantsAddress), sized(t.data)))
+		section(wasmbin.DataSection, slices.Concat([]byte{0}, constantExpression(constantsAddress), sized(t.data)))
 	}
 	return custom.WithLines(module, lines)
 }

@@ -8,18 +8,6 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// These are the IDs of a kernel's sections, in their order.
-const (
-	typeSection     = 1
-	importSection   = 2
-	functionSection = 3
-	memorySection   = 5
-	globalSection   = 6
-	exportSection   = 7
-	codeSection     = 10
-	dataSection     = 11
-)
-
 // encode returns the kernel as a module of its own.
 func (k *kernel) encode(name string, stack uint32, constants wasmbin.Segment) []byte {
 	const functionKind, i32, mutable, pageSize = 0, 0x7f, 1, 64 << 10
@@ -36,20 +24,20 @@ func (k *kernel) encode(name string, stack uint32, constants wasmbin.Segment) []
 	}
 	pages := (int(constants.Address)+len(constants.Data))/pageSize + 1
 	module := slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
-		[]byte{typeSection}, sized(k.types),
-		section(importSection, imports...),
-		section(functionSection, declarations...),
-		section(memorySection, append([]byte{0}, number(pages)...)),
-		section(globalSection, append([]byte{i32, mutable}, constant(custom.StackAddress+stack)...)),
-		section(exportSection, slices.Concat(sized([]byte(name)), []byte{functionKind}, number(indices[k.root]))))
+		[]byte{wasmbin.TypeSection}, sized(k.types),
+		section(wasmbin.ImportSection, imports...),
+		section(wasmbin.FunctionSection, declarations...),
+		section(wasmbin.MemorySection, append([]byte{0}, number(pages)...)),
+		section(wasmbin.GlobalSection, append([]byte{i32, mutable}, constant(custom.StackAddress+stack)...)),
+		section(wasmbin.ExportSection, slices.Concat(sized([]byte(name)), []byte{functionKind}, number(indices[k.root]))))
 	code, lines := encodeCode(k.functions[len(imports):], indices)
-	module = slices.Concat(module, []byte{codeSection}, sized(code))
+	module = slices.Concat(module, []byte{wasmbin.CodeSection}, sized(code))
 	for i := range lines {
 		lines[i].Offset += len(module) - len(code)
 	}
 	if len(constants.Data) > 0 {
 		segment := slices.Concat([]byte{0}, constant(constants.Address), sized(constants.Data))
-		module = append(module, section(dataSection, segment)...)
+		module = append(module, section(wasmbin.DataSection, segment)...)
 	}
 	return custom.WithLines(module, lines)
 }

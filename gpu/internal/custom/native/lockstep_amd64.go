@@ -207,7 +207,7 @@ func (g *lockstepGenerator) gather(r ir.Reg, offset int) {
 	g.writeVector(r, dst)
 }
 
-// packed returns an instruction for the lanes of r. Those of 64 bits fill a long register.
+// packed returns op with the vector length that r needs: 256 bits for 64-bit lanes, and 128 bits otherwise.
 func (g *lockstepGenerator) packed(op vexOp, r ir.Reg) vexOp {
 	if g.isWide(r) {
 		return op | vexLong
