@@ -360,6 +360,8 @@ func (m *Member) Members(ctx context.Context) []Status {
 			st, err := m.stateOf(ctx, s.ID)
 			if s.Up = err == nil; s.Up {
 				s.Size, s.Ahead = st.Size, (st.Now - record.At(m.cfg.Now())).Duration()
+				// A keeper that has lost its raft log has a new server name, and cannot cast the old one's vote.
+				s.Votes = s.Votes && raft.ServerID(st.Name) == server.ID
 			}
 		})
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
+
+	"idlemesh/ledger/quorum"
 )
 
 // TestLostDisk checks that a keeper that restarts with an empty disk receives a copy of the ledger and becomes a
@@ -35,14 +37,9 @@ func testLostDisk(t *testing.T) {
 	lost.fs = vfs.NewMem()
 	lost.start()
 	c.checkConverged(305)
-	c.waitFor("the restarted keeper to become a voter", func() bool {
-		for _, s := range lost.member.Members(t.Context()) {
-			if s.ID == lost.id && s.Votes {
-				return true
-			}
-		}
-		return false
-	})
+	for _, s := range c.all { // A keeper grants its vote only to one that it knows as a voter.
+		c.waitFor("the restarted keeper to become a voter", func() bool { return s.member.Members(t.Context())[2].Votes })
+	}
 	if lost.member.Index() == 0 {
 		t.Error("the keeper caught up from the raft log, want a snapshot")
 	}
@@ -52,6 +49,23 @@ func testLostDisk(t *testing.T) {
 	if rep, err := lost.ledger.Verify(t.Context(), nil); err != nil || rep.Entries != 310 {
 		t.Errorf("Verify = %+v, %v", rep, err)
 	}
+}
+
+func TestKeeperWithAnEmptyDiskIsNoVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3).start()
+		mustAccept(t, c.append(c.author().next(1)))
+		c.checkConverged(1)
+		c.all[1].shutdown() // Without a majority, nobody can replace the lost keeper's entry.
+		c.all[2].shutdown()
+		c.all[2].fs = vfs.NewMem()
+		c.all[2].start()
+		status := func() quorum.Status { return c.all[0].member.Members(t.Context())[2] }
+		c.waitFor("the restarted keeper to answer", func() bool { return status().Up })
+		if status().Votes {
+			t.Error("the keeper counts as a voter, although raft knows it only under its old name")
+		}
+	})
 }
 
 // lagging returns a cluster whose follower is stopped and needs a snapshot to catch up. The ledger has 70 entries,
