@@ -38,7 +38,7 @@ func (b *goBuild) embedKernels(ctx context.Context, module []byte, args ...strin
 			return nil, fmt.Errorf("submit: build: %w", err)
 		}
 	}
-	kernels, err := gokernel.Translate(listing, overlay.Replace)
+	kernels, err := gokernel.Translate(listing, overlay.Replace, module)
 	if err != nil {
 		return nil, term.Usage("", "submit: %v", err)
 	}

@@ -12,6 +12,7 @@
 package gokernel
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -38,8 +39,9 @@ type Kernel struct {
 }
 
 // Translate returns the kernels of a program. The listing is the output of the go command with ListArguments, for
-// wasip1. The overlay maps the paths that the build has replaced to their files.
-func Translate(listing []byte, overlay map[string]string) ([]Kernel, error) {
+// wasip1. The overlay maps the paths that the build has replaced to their files. If the compiled module is not nil,
+// Translate skips the kernels that the linker has dropped from it, so a library's unused ones cost nothing.
+func Translate(listing []byte, overlay map[string]string, module []byte) ([]Kernel, error) {
 	p, err := newProgram(listing, overlay)
 	if err != nil {
 		return nil, err
@@ -58,6 +60,9 @@ func Translate(listing []byte, overlay map[string]string) ([]Kernel, error) {
 		failures = append(failures, err)
 		for _, decl := range marked {
 			name := symbolPrefix(listed) + decl.Name.Name
+			if !isLinked(module, listed, decl.Name.Name) {
+				continue
+			}
 			code, err := p.translate(pkg, decl, name)
 			kernels = append(kernels, Kernel{name, code})
 			failures = append(failures, err)
@@ -70,6 +75,12 @@ func Translate(listing []byte, overlay map[string]string) ([]Kernel, error) {
 		return nil, err
 	}
 	return kernels, nil
+}
+
+// isLinked reports whether a module may have a function. Its table of symbols names each one, and array.Map finds a
+// kernel's name there. A longer name with the same beginning only keeps a kernel that is not needed.
+func isLinked(module []byte, listed *listedPackage, function string) bool {
+	return module == nil || bytes.Contains(module, []byte(cmp.Or(symbolPrefix(listed), "main.")+function))
 }
 
 // markedFunctions returns the kernels of a package, and an error for each marker that belongs to none.

@@ -33,7 +33,7 @@ func translate(t testing.TB, pattern string) (map[string][]byte, error) {
 	list := exec.Command("go", append(gokernel.ListArguments(), pattern)...)
 	list.Env = append(list.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOFLAGS=-trimpath -buildvcs=false")
 	list.Stderr = t.Output()
-	kernels, err := gokernel.Translate(must(list.Output()), nil)
+	kernels, err := gokernel.Translate(must(list.Output()), nil, nil)
 	byName := map[string][]byte{}
 	for _, k := range kernels {
 		byName[shortName(k.Name)] = k.Code
