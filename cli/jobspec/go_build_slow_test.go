@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -70,11 +71,16 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 	const double = start + "func double(x int) int { return 2 * x }\n"
 	for name, tc := range map[string]struct {
 		source, file, refusal string
-		kernels               int
+		kernel                string // is one that the module must carry; without one it must carry none
 	}{
-		"arrays":    {source: double + "func main() { println(array.Arange(3).AsType(array.Int64).String()) }"},
-		"directory": {source: double + "func main() { array.Map(double, 1) }", kernels: 1},
-		"file":      {source: double + "func main() { array.Map(double, 1) }", file: "main.go", kernels: 1},
+		"arrays": {source: double + `func main() {
+			x, _ := array.Load("x")
+			y := x.Mod(0.5).Add(x).Pow(x).ArcSin().Log2().CumSum(0).Sort(0).MatMul(x).Histogram(x).Bincount(1).BitNot()
+			println(array.Where(y, x.With(y, y), 1).AsType(array.Int32).String())
+		}`},
+		"bits":      {source: double + "func main() { array.Arange(3).BitXor(1) }", kernel: "own.BitwiseInt32"},
+		"directory": {source: double + "func main() { array.Map(double, 1) }", kernel: "double"},
+		"file":      {source: double + "func main() { array.Map(double, 1) }", file: "main.go", kernel: "double"},
 		"refused": {
 			source:  start + "func bad() int { return map[int]int{}[0] }\nfunc main() { array.Map(bad) }",
 			refusal: "main.go:4: a kernel has no maps",
@@ -90,9 +96,15 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 			if (err != nil) != (tc.refusal != "") || err != nil && !strings.Contains(err.Error(), tc.refusal) {
 				t.Fatalf("the error is %v, want %q", err, tc.refusal)
 			}
-			kernels, imports := len(custom.Embedded(d.Module)), bytes.Contains(d.Module, []byte(mapImport))
-			if kernels != tc.kernels || imports != (tc.kernels > 0) {
-				t.Errorf("the module has %d kernels, and imports map: %t", kernels, imports)
+			kernels, imports := custom.Embedded(d.Module), bytes.Contains(d.Module, []byte(mapImport))
+			carries := func(name string) bool {
+				return slices.ContainsFunc(kernels, func(code []byte) bool { return bytes.Contains(code, []byte(name)) })
+			}
+			if imports != (tc.kernel != "") || carries(tc.kernel) != imports {
+				t.Errorf("the module has %d kernels, and imports map: %t", len(kernels), imports)
+			}
+			if carries("own.Cbrt") || carries("double") != (tc.kernel == "double") {
+				t.Error("the module carries a kernel that its program does not refer to")
 			}
 		})
 	}

@@ -18,10 +18,11 @@ type Array struct {
 	// parts has one tensor, or two of equal shape: the real and the imaginary part, or the limbs of large integers.
 	parts  []*lazy.Tensor
 	bounds interval // of booleans and integers
-	wide   *wide    // holds the elements instead of parts, if the type is only stored
+	wide   *wide    // holds the elements instead of parts, if the type is wide
 	err    error
 
 	repeats atomic.Int32 // the result of mostRepeats, or zero
+	origin  origin       // of Int32
 }
 
 // graph holds all arrays, because a task has one current device.
@@ -69,7 +70,7 @@ func (a *Array) Size() int {
 
 // tensor returns the first part.
 func (a *Array) tensor() *lazy.Tensor {
-	a.requireArithmetic()
+	a.requireNarrow()
 	return a.parts[0]
 }
 
@@ -105,10 +106,14 @@ func (a *Array) axes(list []int) (resolved []int) {
 	return resolved
 }
 
-// each applies f to every part. The result keeps the type and the bounds.
+// each applies f to every part. The result keeps the type and the bounds. With integers and wide types, f must only
+// select among the elements.
 func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
-	a.requireArithmetic()
-	out := &Array{dtype: a.dtype, bounds: a.bounds}
+	abort.On(a.Err())
+	if a.wide != nil {
+		return a.rearrange(f)
+	}
+	out := &Array{dtype: a.dtype, bounds: a.bounds, origin: a.origin}
 	for _, part := range a.parts {
 		out.parts = append(out.parts, f(part))
 	}
@@ -116,11 +121,16 @@ func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 }
 
 // merge is like each for a function of the corresponding parts of several arrays, which it first gives one type.
-// With integers, f must only select among the elements.
 func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
 	arrays = promote(Bool, arrays...)
-	out, count := &Array{dtype: arrays[0].dtype, bounds: arrays[0].bounds}, 1
-	for _, a := range arrays {
+	if arrays[0].wide != nil {
+		return mergeWide(f, arrays)
+	}
+	out, count := &Array{dtype: arrays[0].dtype, bounds: arrays[0].bounds, origin: arrays[0].origin}, 1
+	for i, a := range arrays {
+		if i > 0 {
+			out.origin = out.origin.with(a.origin)
+		}
 		out.bounds = out.bounds.union(a.bounds)
 		count = max(count, len(a.parts))
 	}

@@ -42,7 +42,7 @@ func (a *Array) Real() *Array {
 // Imag returns the imaginary parts.
 func (a *Array) Imag() *Array {
 	if a.isReal() {
-		return a.then(func() *Array { return Zeros(a.shape()...).AsType(a.dtype) })
+		return a.then(func() *Array { return a.filled(0, a.shape()...) })
 	}
 	return floats(a.parts[1])
 }

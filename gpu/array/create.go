@@ -9,7 +9,13 @@ import (
 // Full returns an array that repeats a value, in the value's type: Full(0, n) is int32, and Full(0.0, n) is float32.
 // Without a shape, it makes an array of a number, as in Full(1).Div(x).
 func Full(value Operand, shape ...int) *Array {
-	return try(func() *Array { return toArray(value).BroadcastTo(shape...) })
+	return try(func() *Array {
+		a := toArray(value).BroadcastTo(shape...)
+		if len(shape) > 0 && a.origin == fromConstant {
+			a.origin = fromDefault // BroadcastTo has made a new array, which no longer stands for a number.
+		}
+		return a
+	})
 }
 
 // Zeros returns float32 zeros.

@@ -8,13 +8,13 @@ import (
 
 // A tableSource is a CSV file or another table of numbers, or one of its columns.
 type tableSource struct {
-	path    string
-	table   *table.Table
-	isExact bool
+	path  string
+	table *table.Table
+	run   runner // is nil unless wide types are kept
 }
 
-func openTable(path string, contents *io.SectionReader, column string, isExact bool) tableSource {
-	return tableSource{path, table.Scan(contents, column), isExact}
+func openTable(path string, contents *io.SectionReader, column string, run runner) tableSource {
+	return tableSource{path, table.Scan(contents, column), run}
 }
 
 func (s tableSource) shape() []int { return s.table.Shape }
@@ -24,7 +24,7 @@ func (s tableSource) readAll() *Array { return s.readRows(0, s.shape()[0]) }
 func (s tableSource) readRows(start, n int) *Array {
 	notices := s.table.Notices
 	if !s.table.IsInteger {
-		notices = append(notices, s.table.CheckFloats(s.isExact)...)
+		notices = append(notices, s.table.CheckFloats(s.run != nil)...)
 	}
 	for _, text := range notices {
 		noticeAbout(s.path, text)
@@ -32,20 +32,20 @@ func (s tableSource) readRows(start, n int) *Array {
 	shape := replaced(s.shape(), 0, n)
 	first := start * count(shape[1:])
 	if s.table.IsInteger {
-		return uploadCells(s, Int64, shape, first, s.table.Integers)
+		return uploadCells(s, Int64, shape, first, s.table.Integers).from(from64BitFile)
 	}
 	return uploadCells(s, Float64, shape, first, s.table.Floats)
 }
 
-// uploadCells returns an array with the cells from the given one on. Its type is t if the source is exact.
+// uploadCells returns an array with the cells from the given one on. Its type is t if the source keeps wide types.
 func uploadCells[T int64 | float64](s tableSource, t DType, shape []int, first int, read func(int, []T)) *Array {
 	buffer := make([]T, min(count(shape), transferLen))
 	cells := func(start, end int) []T {
 		read(first+start, buffer[:end-start])
 		return buffer[:end-start]
 	}
-	if s.isExact {
-		return uploadWide(t, shape, func(start, end int) []byte { return reinterpret[byte](cells(start, end)) })
+	if s.run != nil {
+		return uploadWide(t, shape, s.run, func(start, end int) []byte { return reinterpret[byte](cells(start, end)) })
 	}
 	return upload(count(shape), func(start, end int) any { return cells(start, end) }).Reshape(shape...)
 }

@@ -36,7 +36,11 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 	}
 	for p, steps := range all {
 		name := func(i int) string { return filepath.Join(dir, fmt.Sprint(p, "-", i)) }
-		for i, result := range interpret(steps) {
+		first, notices := interpret(t, steps)
+		for i, result := range first {
+			if notices[i] != "" {
+				writeFile(t, name(i)+".notice", []byte(notices[i]))
+			}
 			if err := result.Save(name(i) + ".npy"); err != nil {
 				if strings.Contains(err.Error(), "runtime error") {
 					t.Errorf("program %d, step %d: %v", p, i, err)
@@ -46,7 +50,7 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 		}
 
 		// The first run has kept every result. This one drops most, so that they are fused or overwritten.
-		results := interpret(steps)
+		results, _ := interpret(t, steps)
 		for i := range len(results) - 1 {
 			if (p+i)%5 != 0 {
 				results[i] = nil
@@ -69,8 +73,18 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 	t.Log(python(t, "differential.py", "check", dir))
 }
 
-func interpret(steps []step) (results []*array.Array) {
-	functions := map[string]any{"Load": array.Load, "Where": array.Where, "Concat": array.Concat, "Stack": array.Stack}
+// throughSlice makes an array of a file of int64 that does not remember the file.
+func throughSlice(path string) *array.Array {
+	a := must(array.LoadExact(path))
+	return array.FromSlice(must(a.Int64s())).Reshape(a.Shape()...)
+}
+
+// interpret returns the result of each step, and the notices that it would give if it were a program's first.
+func interpret(t *testing.T, steps []step) (results []*array.Array, notices []string) {
+	functions := map[string]any{
+		"Load": array.Load, "LoadExact": array.LoadExact, "FromSlice": throughSlice,
+		"Where": array.Where, "Concat": array.Concat, "Stack": array.Stack,
+	}
 	for _, s := range steps {
 		name := s[0].(string)
 		f := reflect.ValueOf(functions[name])
@@ -90,9 +104,11 @@ func interpret(steps []step) (results []*array.Array) {
 			}
 			args = append(args, value)
 		}
-		results = append(results, f.Call(args)[0].Interface().(*array.Array))
+		notices = append(notices, noticesOf(t, func() {
+			results = append(results, f.Call(args)[0].Interface().(*array.Array))
+		}))
 	}
-	return results
+	return results, notices
 }
 
 func python(t testing.TB, script string, args ...string) string {

@@ -5,9 +5,7 @@ import (
 	"math"
 	"reflect"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
-	"idlemesh/gpu/kernel"
 )
 
 // A DType is the type of an array's elements.
@@ -21,8 +19,8 @@ const (
 	Complex64
 )
 
-// These types are only stored: they carry the arguments and the results of [Map] without a loss. An array of one can be
-// reshaped, read, saved and converted with AsType. Any other operation fails.
+// These are the wide types. Own kernels compute with them, so they come only from [Array.Widen], [LoadExact],
+// [FromSliceExact] and [Map]. They are promoted as in NumPy.
 const (
 	Uint32 DType = Complex64 + 1 + iota
 	Int64
@@ -31,6 +29,40 @@ const (
 )
 
 func (t DType) isValid() bool { return t >= Bool && t <= Float64 }
+
+func (t DType) isWide() bool { return t > Complex64 && t.isValid() }
+
+func (t DType) isFloat() bool { return t == Float32 || t == Float64 }
+
+func (t DType) isInteger() bool { return t == Int32 || t >= Uint32 && t <= Uint64 }
+
+// isWhole reports whether t holds integers or booleans.
+func (t DType) isWhole() bool { return t == Bool || t.isInteger() }
+
+// atLeast returns the type in which an operation computes that needs Int32 or Float32, or a later type.
+func (t DType) atLeast(least DType) DType {
+	if t.isWide() && least == Float32 {
+		return Float64
+	}
+	return max(t, least)
+}
+
+// commonType returns the type to which an operation converts operands of two types.
+func commonType(t, u DType) DType {
+	t, u = min(t, u), max(t, u)
+	switch {
+	case u <= Complex64 || t == u || t == Bool:
+	case t == Complex64:
+		abort.Errorf("a complex operation takes no array of %v; convert that with AsType(array.Float32)", u)
+	case t == Float32 || u == Float64:
+		return Float64
+	case u == Uint64 && t != Uint32: // NumPy would round both to float64.
+		abort.Errorf("no integer type holds both %v and uint64; convert one with Widen", t)
+	case u == Uint32:
+		return Int64
+	}
+	return u
+}
 
 // String returns the type's name in NumPy.
 func (t DType) String() string {
@@ -45,7 +77,7 @@ type Operand = any
 
 func toArray(x Operand) *Array {
 	if a, ok := x.(*Array); ok {
-		a.requireArithmetic()
+		abort.On(a.Err())
 		return a
 	}
 	g := graph()
@@ -55,18 +87,20 @@ func toArray(x Operand) *Array {
 	case v.Kind() == reflect.Bool:
 		return booleans(g.Full(0))
 	case v.CanComplex():
-		return complexes(g.Full(float32(real(v.Complex()))), g.Full(float32(imag(v.Complex()))))
+		return complexes(g.Full(toFloat32(real(v.Complex()))), g.Full(toFloat32(imag(v.Complex()))))
 	}
 	value, whole, ok := realNumber(x)
 	switch {
 	case !ok:
 		abort.Errorf("an operand is an *array.Array or a number, not %T; FromSlice converts a slice", x)
 	case !whole:
-		return floats(g.Full(float32(value)))
+		return floats(g.Full(toFloat32(value)))
 	case value < math.MinInt32 || value > math.MaxInt32:
-		abort.Errorf("%v does not fit in int32; convert it to a float", x)
+		abort.Errorf("%v does not fit in int32; convert it to a float, or the array with Widen", x)
 	}
-	return integerConstant(int(value))
+	constant := integerConstant(int(value))
+	constant.origin = fromConstant
+	return constant
 }
 
 // realNumber returns the value of a Go integer or float, and whether it has an integer type.
@@ -84,63 +118,46 @@ func realNumber(x Operand) (value float64, whole, ok bool) {
 
 // pair converts a and an operand to one type, which is at least the given one.
 func (a *Array) pair(x Operand, least DType) (left, right *Array) {
-	both := promote(least, a, toArrayBeside(max(a.dtype, least), x))
+	both := promote(least, a, a.operand(x, least))
 	return both[0], both[1]
 }
 
-// toArrayBeside is like toArray, except that a Go integer beside floats need not fit in int32.
-func toArrayBeside(t DType, x Operand) *Array {
-	if value, _, ok := realNumber(x); ok && t >= Float32 {
+// operand is like toArray for the other operand of a. A Go number adapts to a, or to the least type of the operation,
+// so it need not fit in 32 bits beside floats or a wide array.
+func (a *Array) operand(x Operand, least DType) *Array {
+	value, whole, isNumber := realNumber(x)
+	t := a.dtype.atLeast(least)
+	switch {
+	case !isNumber || t < Float32:
+		return toArray(x)
+	case a.wide == nil:
 		return toArray(value)
+	case !whole:
+		t = Float64
 	}
-	return toArray(x)
+	return wideConstant(t, x, a.wide.run)
 }
 
+// promote converts arrays to their common type, which is at least the given one.
 func promote(least DType, arrays ...*Array) []*Array {
+	var run runner
+	common := Bool
+	if least == Float32 { // Integers that have no common type of their own still have this one.
+		common = least
+	}
 	for _, a := range arrays {
-		a.requireArithmetic()
-		least = max(least, a.dtype)
+		abort.On(a.Err())
+		common = commonType(common, a.dtype)
+		if a.wide != nil {
+			run = a.wide.run
+		}
 	}
 	promoted := make([]*Array, len(arrays))
 	for i, a := range arrays {
-		promoted[i] = a.as(least)
+		promoted[i] = a.convert(max(common, least), run)
 	}
 	return promoted
 }
-
-// AsType converts the elements. A float becomes an integer by truncation; one beyond the range of int32 counts as the
-// nearest float32 within it, and NaN becomes zero.
-//
-// A conversion from or to a type that is only stored runs in the module. It fails if an integer does not fit, and gives
-// a float beyond the range the nearest integer.
-func (a *Array) AsType(t DType) *Array { return try(func() *Array { return a.asAny(t) }) }
-
-func (a *Array) as(t DType) *Array {
-	x := a.tensor()
-	switch {
-	case !t.isValid():
-		abort.Errorf("%v is not a type", t)
-	case t.isWide():
-		refuseArithmetic(t)
-	case t == a.dtype:
-		return a
-	case t == Bool:
-		return a.NotEqual(0)
-	case t == Complex64:
-		return complexes(a.float(), graph().Full(0, a.shape()...))
-	case a.dtype == Bool:
-		return &Array{dtype: t, parts: a.parts, bounds: a.bounds}
-	case a.hasLimbs():
-		return floats(joinLimbs(a.limbs()).With(kernel.Plus, 0))
-	case a.dtype == Int32:
-		return floats(x.With(kernel.Plus, 0)) // An integer may be stored as -0.
-	}
-	a.requireReal()
-	return truncate(x)
-}
-
-// float returns the elements of a real array as float32.
-func (a *Array) float() *lazy.Tensor { return a.as(Float32).tensor() }
 
 func (a *Array) requireReal() {
 	if a.dtype == Complex64 {

@@ -43,10 +43,10 @@ func try(operation func() *Array) (result *Array) {
 	return result
 }
 
-// then is like try for an operation on a, which runs only if a has not failed and its type has arithmetic.
+// then is like try for an operation on a, which runs only if a has not failed.
 func (a *Array) then(operation func() *Array) *Array {
 	return try(func() *Array {
-		a.requireArithmetic()
+		abort.On(a.Err())
 		return operation()
 	})
 }

@@ -55,6 +55,7 @@ func (a *Array) IRFFT(axis, n int) *Array {
 }
 
 func (a *Array) transform(axis int, t fourier.Transform) *Array {
+	a.requireNarrow()
 	if t.N < 1 {
 		abort.Errorf("a Fourier transform needs at least one point, not %d", t.N)
 	}

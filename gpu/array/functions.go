@@ -1,95 +1,131 @@
 package array
 
 import (
+	"math"
+
+	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/kernel"
 )
 
-// apply returns a unary function of the kernel, for the elements as floats.
-func (a *Array) apply(f kernel.Function) *Array {
-	return try(func() *Array { return floats(a.float().Apply(f)) })
+// function applies a function to the elements as floats: an own kernel to a wide type, and ofFloat32 to the others.
+func (a *Array) function(ofFloat64 any, ofFloat32 func(x *Array) *Array) *Array {
+	return a.then(func() *Array {
+		if a.wide != nil {
+			return a.call(ofFloat64, a.as(Float64))
+		}
+		return ofFloat32(a.as(Float32))
+	})
+}
+
+// apply is like function for a unary function of the kernel table.
+func (a *Array) apply(f kernel.Function, ofFloat64 any) *Array {
+	return a.function(ofFloat64, func(x *Array) *Array { return floats(x.tensor().Apply(f)) })
 }
 
 // Abs returns the magnitudes.
 func (a *Array) Abs() *Array {
 	return a.then(func() *Array {
 		switch a.dtype {
-		case Bool:
+		case Bool, Uint32, Uint64:
 			return a
+		case Int64:
+			return a.Maximum(a.Neg())
 		case Int32:
-			return a.Mul(a.Sign()).within(interval{0, a.bounds.magnitude()})
+			magnitudes := a.Mul(a.Sign())
+			if a.bounds.low == math.MinInt32 { // That element wraps to itself.
+				return magnitudes
+			}
+			return magnitudes.within(interval{0, a.bounds.magnitude()})
 		case Complex64:
 			unit, scale := a.scaledDown()
 			return unit.squaredNorm().Sqrt().Mul(scale)
 		}
-		return a.apply(kernel.Abs)
+		return a.apply(kernel.Abs, own.Abs)
 	})
 }
 
 // Sign returns -1, 0 or 1, and keeps NaN.
 func (a *Array) Sign() *Array {
 	return a.then(func() *Array {
-		sign := a.float().Apply(kernel.Sign)
-		if a.dtype == Float32 {
-			return floats(sign.With(kernel.Plus, 0)) // NumPy gives +0 for -0.
+		switch a.dtype {
+		case Bool:
+			noticeBooleans()
+			return a.as(Int32).from(fromDefault)
+		case Int32:
+			return integers(a.rounded().Apply(kernel.Sign), interval{-1, 1}).from(a.origin)
+		case Uint32, Uint64:
+			return a.Minimum(1)
+		case Int64:
+			return a.Clip(-1, 1)
 		}
-		return integers(sign, interval{-1, 1})
+		return a.function(own.Sign, func(x *Array) *Array {
+			return floats(x.tensor().Apply(kernel.Sign).With(kernel.Plus, 0)) // NumPy gives +0 for -0.
+		})
 	})
 }
 
 // Sqrt returns the square roots.
-func (a *Array) Sqrt() *Array { return a.apply(kernel.Sqrt) }
+func (a *Array) Sqrt() *Array { return a.apply(kernel.Sqrt, own.Sqrt) }
 
 // Exp returns e to the power of a, which may be complex.
 func (a *Array) Exp() *Array {
 	if !a.isReal() {
 		return Complex(a.Imag().Cos(), a.Imag().Sin()).Mul(a.Real().Exp())
 	}
-	return a.apply(kernel.Exp)
+	return a.apply(kernel.Exp, own.Exp)
 }
 
 // Log returns the natural logarithms.
-func (a *Array) Log() *Array { return a.apply(kernel.Log) }
+func (a *Array) Log() *Array { return a.apply(kernel.Log, own.Log) }
 
 // Tanh returns the hyperbolic tangents.
-func (a *Array) Tanh() *Array { return a.apply(kernel.Tanh) }
+func (a *Array) Tanh() *Array { return a.apply(kernel.Tanh, own.Tanh) }
 
 // Sigmoid returns 1/(1 + exp(-a)).
-func (a *Array) Sigmoid() *Array { return a.apply(kernel.Sigmoid) }
+func (a *Array) Sigmoid() *Array { return a.apply(kernel.Sigmoid, own.Sigmoid) }
 
 // Erf returns the error function, with an absolute error below 1e-6.
-func (a *Array) Erf() *Array { return a.apply(kernel.Erf) }
+func (a *Array) Erf() *Array { return a.apply(kernel.Erf, own.Erf) }
 
 // Sin returns the sines. An angle beyond a million may count as a neighbouring float32.
-func (a *Array) Sin() *Array { return a.periodic(kernel.Sin) }
+func (a *Array) Sin() *Array { return a.periodic(kernel.Sin, own.Sin) }
 
 // Cos returns the cosines, with the accuracy of Sin.
-func (a *Array) Cos() *Array { return a.periodic(kernel.Cos) }
+func (a *Array) Cos() *Array { return a.periodic(kernel.Cos, own.Cos) }
 
 // periodic first brings the angles within the range of the kernel. It leaves those below half the period unchanged.
-func (a *Array) periodic(f kernel.Function) *Array {
+func (a *Array) periodic(f kernel.Function, ofFloat64 any) *Array {
 	const (
 		limit  = 1 << 20
 		period = 2006302.75 // This float32 is within 1e-5 of a multiple of 2π.
 	)
-	return try(func() *Array {
-		x := a.float()
+	return a.function(ofFloat64, func(angles *Array) *Array {
+		x := angles.tensor()
 		periods := x.Scale(1/period).Apply(kernel.Round).With(kernel.Plus, 0) // Adding zero keeps the sign of -0 in x.
 		return floats(x.Sub(periods.Scale(period)).Clip(-limit, limit).Apply(f))
 	})
 }
 
 // Floor rounds down.
-func (a *Array) Floor() *Array { return a.round(kernel.Floor) }
+func (a *Array) Floor() *Array { return a.round(kernel.Floor, own.Floor) }
 
 // Ceil rounds up.
-func (a *Array) Ceil() *Array { return a.round(kernel.Ceil) }
+func (a *Array) Ceil() *Array { return a.round(kernel.Ceil, own.Ceil) }
 
 // Round rounds to the nearest whole number, and halves to the even one.
-func (a *Array) Round() *Array { return a.round(kernel.Round) }
+func (a *Array) Round() *Array { return a.round(kernel.Round, own.Round) }
 
-func (a *Array) round(f kernel.Function) *Array {
-	if a.Err() == nil && a.dtype <= Int32 {
+// Trunc rounds towards zero.
+func (a *Array) Trunc() *Array {
+	if a.Err() == nil && a.dtype.isWhole() {
 		return a
 	}
-	return a.apply(f)
+	return Where(a.Less(0), a.Ceil(), a.Floor())
+}
+
+func (a *Array) round(f kernel.Function, ofFloat64 any) *Array {
+	if a.Err() == nil && a.dtype.isWhole() {
+		return a
+	}
+	return a.apply(f, ofFloat64)
 }

@@ -58,5 +58,16 @@ func (a *Array) Nonzero() *Array {
 }
 
 // OneHot adds a last axis of length n, which is 1 at the position that an element names, and 0 elsewhere. The result is
-// float32.
-func (a *Array) OneHot(n int) *Array { return a.ExpandDims(-1).Equal(Arange(n)).AsType(Float32) }
+// float32. An element outside 0 to n-1 gives only zeros, with a notice, because that differs from numpy.eye(n)[a].
+func (a *Array) OneHot(n int) *Array {
+	return a.then(func() *Array {
+		isHot := a.ExpandDims(-1).Equal(Arange(n))
+		abort.On(isHot.Err())
+		isInRange := a.dtype == Int32 && interval{0, n - 1}.contains(a.bounds)
+		if !isInRange && !hasNoticed(oneHotNotice) && (!a.dtype.isInteger() || isHot.Any(-1).Not().anyHolds()) {
+			notice(oneHotNotice, "NumPy refuses a position that is no integer or out of range, and counts a negative "+
+				"one from the end; here each one outside 0 to n-1 gives a row of zeros")
+		}
+		return isHot.as(Float32)
+	})
+}

@@ -11,7 +11,7 @@ import (
 // Kernels compute in float32, which holds every integer up to 2^24. An integer array therefore carries bounds, which
 // each operation deduces without looking at the elements. While a result stays within 2^24, it is computed like a
 // float. Otherwise it has two limbs, high·2^16 + low, with a signed high and an unsigned low limb. Every step on limbs
-// is exact, and the result wraps as int32 does.
+// is exact, and the result wraps as int32 does. The file origin.go reports that.
 
 const (
 	maxExact = 1 << 24
@@ -63,19 +63,31 @@ func integerConstant(n int) *Array {
 	return fromLimbs(g.Full(float32(n>>limbBits)), g.Full(float32(n&(limbBase-1))), bounds)
 }
 
-// truncate converts floats to integers. Those need no limbs, because each is a float32 itself.
+// truncate converts floats to integers. Those need no limbs, because each is a float32 itself. The caller gives
+// them their origin.
 func truncate(x *lazy.Tensor) *Array {
 	const largest = 1<<31 - 1<<7 // among the float32 that fit in int32
 	whole := x.Apply(kernel.Abs).Apply(kernel.Floor).Mul(x.Apply(kernel.Sign)).Clip(math.MinInt32, largest)
-	return integers(x.Combine(kernel.Equal, x).Select(whole, graph().Full(0)), anyInt32())
+	result := integers(x.Combine(kernel.Equal, x).Select(whole, graph().Full(0)), anyInt32())
+	result.origin = unchecked
+	return result
 }
 
 // within returns the integers a with bounds that the caller knows to hold.
-func (a *Array) within(bounds interval) *Array {
+func (a *Array) within(bounds interval) (result *Array) {
 	if a.hasLimbs() {
-		return fromLimbs(a.parts[0], a.parts[1], bounds)
+		result = fromLimbs(a.parts[0], a.parts[1], bounds)
+	} else {
+		result = integers(a.tensor(), bounds)
 	}
-	return integers(a.tensor(), bounds)
+	result.origin = a.origin
+	return result
+}
+
+// actualBounds waits for the extremes of the integers a, which are not empty.
+func (a *Array) actualBounds() interval {
+	extremes := Stack(0, a.Min(), a.Max()).readIntegers(0, 2)
+	return interval{int(extremes[0]), int(extremes[1])}
 }
 
 func (a *Array) hasLimbs() bool { return a.dtype == Int32 && len(a.parts) == 2 }
@@ -112,6 +124,17 @@ func signed(x *lazy.Tensor, base int) *lazy.Tensor {
 func normalise(high, low *lazy.Tensor, bounds interval) *Array {
 	carry, low := splitAt(low, limbBase)
 	return fromLimbs(signed(high.Add(carry), limbBase), low, bounds)
+}
+
+// combineIntegers applies the kernel's sum, difference or product, and reports a wrap.
+func combineIntegers(f kernel.Function, a, b *Array) (result *Array) {
+	if f == kernel.Times {
+		result = mulIntegers(a, b)
+	} else {
+		result = addIntegers(f, a, b)
+	}
+	result.origin = a.origin.with(b.origin)
+	return result.checked(func() *lazy.Tensor { return a.rounded().Combine(f, b.rounded()) })
 }
 
 // addIntegers applies the kernel's sum or difference.
@@ -202,7 +225,7 @@ type bilinearFunc func(x, y *lazy.Tensor) *lazy.Tensor
 func (f bilinearFunc) ofIntegers(a, b *Array, terms int) *Array {
 	products := a.bounds.times(b.bounds)
 	if products.magnitude() <= maxExact/max(terms, 1) {
-		return integers(f(a.float(), b.float()), products.times(interval{0, terms}))
+		return integers(f(a.rounded(), b.rounded()), products.times(interval{0, terms}))
 	}
 	if a.bounds.magnitude() < b.bounds.magnitude() {
 		swapped := bilinearFunc(func(y, x *lazy.Tensor) *lazy.Tensor { return f(x, y) })
@@ -210,7 +233,7 @@ func (f bilinearFunc) ofIntegers(a, b *Array, terms int) *Array {
 	}
 	n := bits.Len(uint(a.bounds.magnitude())) / 2
 	upper, lower := a.split(n)
-	return f.ofIntegers(upper, b, terms).Mul(1 << n).Add(f.ofIntegers(lower, b, terms))
+	return f.ofIntegers(upper, b, terms).from(unchecked).Mul(1 << n).Add(f.ofIntegers(lower, b, terms))
 }
 
 // words returns the integers a in the form in which kernels take positions.

@@ -2,7 +2,6 @@ package array
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -21,25 +20,26 @@ const inSandbox = runtime.GOOS == "wasip1"
 // contents. A name after the path of the file selects an array of an archive or a column of a table: "/in/data/x" is
 // NumPy's np.load("/in/data")["x"].
 //
-// Integers must fit in int32. Floats of 64 bits are rounded to 32, with a notice on standard error. Uncompressed
-// float32 under /in goes straight to the device.
+// Integers must fit in int32. If the file has 64 bits for them, so must every result, which otherwise fails. Floats of
+// 64 bits are rounded to 32, with a notice on standard error. Uncompressed float32 under /in goes straight to the
+// device.
 //
 // With an error, Load returns a failed array, so one check at the end of a computation covers it too.
-func Load(path string) (*Array, error) { return load(path, nil, false) }
+func Load(path string) (*Array, error) { return load(path, nil, nil) }
 
-// LoadExact is like Load, except that a file of uint32, int64, uint64 or float64 gives an array of that type, for
-// [Map]. A table gives int64 or float64. It fails for complex128.
-func LoadExact(path string) (*Array, error) { return load(path, nil, true) }
+// LoadExact is like Load, except that a file of uint32, int64, uint64 or float64 gives an array of that wide type.
+// A table gives int64 or float64. It fails for complex128.
+func LoadExact(path string) (*Array, error) { return load(path, nil, runKernel) }
 
 // LoadRows is like Load followed by At(Range(start, end)), but only those rows take device memory. The file may
 // therefore be larger than the device, and than the largest array.
 func LoadRows(path string, start, end int) (*Array, error) {
-	return load(path, &span{start, end, 1}, false)
+	return load(path, &span{start, end, 1}, nil)
 }
 
 // FileShape returns the shape of the array that Load would return. It needs no device memory.
 func FileShape(path string) (shape []int, err error) {
-	err = catch(func() { withFile(path, false, func(s arrayFile) { shape = s.shape() }) })
+	err = catch(func() { withFile(path, nil, func(s arrayFile) { shape = s.shape() }) })
 	return shape, err
 }
 
@@ -51,10 +51,10 @@ type arrayFile interface {
 	readRows(start, n int) *Array
 }
 
-// load reads the given rows, or with nil the whole array.
-func load(path string, rows *span, isExact bool) (*Array, error) {
+// load reads the given rows, or with nil the whole array. It keeps wide types if it has a runner for them.
+func load(path string, rows *span, run runner) (*Array, error) {
 	a := try(func() (a *Array) {
-		withFile(path, isExact, func(s arrayFile) {
+		withFile(path, run, func(s arrayFile) {
 			switch {
 			case rows == nil:
 				a = s.readAll()
@@ -71,7 +71,7 @@ func load(path string, rows *span, isExact bool) (*Array, error) {
 }
 
 // withFile calls use with the array at a path, and adds the path to its errors.
-func withFile(path string, isExact bool, use func(arrayFile)) {
+func withFile(path string, run runner, use func(arrayFile)) {
 	filePath, name := splitPath(path)
 	file, err := os.Open(filePath)
 	if inSandbox && errors.Is(err, fs.ErrNotExist) {
@@ -80,7 +80,7 @@ func withFile(path string, isExact bool, use func(arrayFile)) {
 	}
 	abort.On(err)
 	defer file.Close()
-	if err := abort.Catch(func() { use(openFile(file, name, isExact)) }); err != nil {
+	if err := abort.Catch(func() { use(openFile(file, name, run)) }); err != nil {
 		abort.Errorf("%s: %w", filePath, err)
 	}
 }
@@ -100,7 +100,7 @@ func splitPath(path string) (file, name string) {
 	return path, ""
 }
 
-func openFile(file *os.File, name string, isExact bool) arrayFile {
+func openFile(file *os.File, name string, run runner) arrayFile {
 	stat, err := file.Stat()
 	abort.On(err)
 	if stat.IsDir() {
@@ -109,14 +109,11 @@ func openFile(file *os.File, name string, isExact bool) arrayFile {
 	contents := io.NewSectionReader(file, 0, stat.Size())
 	switch {
 	case npz.IsArchive(contents):
-		return openMember(file, npz.Open(contents, name), isExact)
+		return openMember(file, npz.Open(contents, name), run)
 	case !npy.IsFile(contents):
-		return openTable(file.Name(), contents, name, isExact)
+		return openTable(file.Name(), contents, name, run)
 	case name != "":
 		abort.Errorf("a .npy file holds one array, which has no name; remove %q from the path", "/"+name)
 	}
-	return openNPY(file, contents, isExact)
+	return openNPY(file, contents, run)
 }
-
-// noticeAbout tells the user of something that Load has changed in a file's data, or left out.
-func noticeAbout(path, text string) { fmt.Fprintf(os.Stderr, "array: %s %s\n", path, text) }

@@ -54,6 +54,9 @@ func MapAll(kernel any, args ...any) (results []*Array, err error) {
 	return results, err
 }
 
+// runKernel is the runner of every wide array.
+func runKernel(kernel any, args ...any) []*Array { return newMapping(kernel).run(args) }
+
 // Positions is the result of Iota.
 type Positions struct{ shape []int }
 
@@ -84,7 +87,7 @@ func newMapping(kernel any) *mapping {
 	if f.Kind() != reflect.Func || f.IsNil() {
 		abort.Errorf("the first argument is a function that is marked //idlemesh:kernel, not %T", kernel)
 	}
-	symbol := runtime.FuncForPC(f.Pointer()).Name()
+	symbol := symbolOf(f)
 	_, name, _ := strings.Cut(symbol[strings.LastIndexByte(symbol, '/')+1:], ".")
 	if strings.ContainsAny(name, ".[") || f.Type().IsVariadic() {
 		abort.Errorf("%s is a function literal, a method, generic or variadic; call it from a plain top-level function "+
@@ -101,6 +104,17 @@ func newMapping(kernel any) *mapping {
 		m.rowSize += ceilDiv(int(typ.Size()), wordSize) * wordSize
 	}
 	return m
+}
+
+// symbolOf returns the name of a function. For one that begins with an inlined call, FuncForPC would name the callee.
+func symbolOf(function reflect.Value) string {
+	frames := runtime.CallersFrames([]uintptr{function.Pointer(), 0}) // Only a further entry makes it add outer frames.
+	for {
+		frame, more := frames.Next()
+		if frame.Func != nil || !more {
+			return frame.Function
+		}
+	}
 }
 
 func (m *mapping) run(args []any) (results []*Array) {

@@ -92,28 +92,28 @@ func (l elementLayout) dtype() DType {
 // encode returns the elements of an array as Go lays them out.
 func (l elementLayout) encode(a *Array) lazy.Words {
 	t := l.dtype()
-	isWhole := a.dtype != Float32 && a.dtype != Float64 && a.dtype != Complex64
+	isWhole := a.dtype.isWhole()
 	isWidened := a.dtype == Float32 && (t == Float64 || t == Complex64)
 	if a.dtype != t && !isWidened && (!isWhole || t == Bool) {
 		abort.Errorf("the parameter takes %v, which would change an array of %v; convert that with AsType", l.number, a.dtype)
 	}
 	switch {
 	case isInteger(l.number) && (a.wide == nil || t == Int32):
-		return l.encodeIntegers(a.asAny(Int32).Reshape(a.Size()))
+		return l.encodeIntegers(a.fitted(Int32, nil).Reshape(a.Size()))
 	case t.isWide():
-		return a.asAny(t).wide.words
+		return a.fitted(t, runKernel).wide.words
 	case t == Bool:
 		return packBytes(a.tensor())
 	case t == Complex64:
-		z := a.asAny(t)
+		z := a.as(t)
 		return z.parts[0].Bits().Interleave(z.parts[1].Bits())
 	}
-	return a.asAny(t).tensor().Bits()
+	return a.as(t).tensor().Bits()
 }
 
 func (l elementLayout) encodeIntegers(a *Array) lazy.Words {
 	if fits := integerRange(l.number); !fits.contains(a.bounds) && a.Size() > 0 {
-		actual := interval{int(a.Min().readIntegers(0, 1)[0]), int(a.Max().readIntegers(0, 1)[0])}
+		actual := a.actualBounds()
 		if !fits.contains(actual) {
 			abort.Errorf("the elements range from %d to %d, which does not fit in %v", actual.low, actual.high, l.number)
 		}
@@ -144,13 +144,13 @@ func (l elementLayout) decode(rows lazy.Words, shape []int) *Array {
 	t := l.dtype()
 	switch {
 	case t.isWide():
-		return wideArray(t, rows, shape)
+		return wideArray(t, rows, shape, runKernel)
 	case t == Float32:
 		return floats(rows.AsFloats()).Reshape(shape...)
 	case t == Complex64:
 		return floats(rows.AsFloats().Reshape(rows.Len())).fromPairs().Reshape(shape...)
 	case l.number.Size() == wordSize:
-		return measuredIntegers(rows).Reshape(shape...)
+		return measuredIntegers(rows).Reshape(shape...).from(from32Bits)
 	}
 	size := int(l.number.Size())
 	bytes := rows.Bytes().Reshape(rows.Shape()[0], rows.Shape()[1]*wordSize).Range(1, 0, l.size())

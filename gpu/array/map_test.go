@@ -5,10 +5,8 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"idlemesh/gpu/array"
@@ -67,7 +65,7 @@ func TestFailedMapLeavesAccumulatorsUnchanged(t *testing.T) {
 	}
 }
 
-func TestStoredTypesKeepTheirBitsInFiles(t *testing.T) {
+func TestWideTypesKeepTheirBitsInFiles(t *testing.T) {
 	long := make([]float64, 300_000)
 	for i := range long {
 		long[i] = 1 / float64(i+1)
@@ -87,58 +85,5 @@ func TestStoredTypesKeepTheirBitsInFiles(t *testing.T) {
 	}
 	if !slices.Equal(must(must(array.LoadExact(path)).Float64s()), long) {
 		t.Error("the elements have changed")
-	}
-}
-
-func TestConversionsOfStoredTypes(t *testing.T) {
-	floats := array.FromSliceExact([]float64{-1e300, -1.9, math.NaN(), 1e-300, 1e300})
-	for want, have := range map[string]*array.Array{
-		"[-9223372036854775808 -1 0 0 9223372036854775807]": floats.AsType(array.Int64),
-		"[-2147483648 -1 0 0 2147483647]":                   floats.AsType(array.Int32),
-		"[0 0 0 0 4294967295]":                              floats.AsType(array.Uint32),
-		"[0 0 0 0 18446744073709551615]":                    floats.AsType(array.Uint64),
-		"[true true true true true]":                        floats.AsType(array.Bool),
-		"[(2+0i)]":                                          array.FromSliceExact([]int64{2}).AsType(array.Complex64),
-		"[1.6777217e+07]":                                   vector(1<<24 + 1).AsType(array.Float64),
-		"-1 does not fit in uint64":                         vector(-1).AsType(array.Uint64),
-		"2147483648 does not fit in int32":                  array.FromSliceExact([]uint32{1 << 31}).AsType(array.Int32),
-		"the array is complex":                              array.Full(1i).AsType(array.Float64),
-	} {
-		if !strings.Contains(have.String(), want) {
-			t.Errorf("have %v, want %s", have, want)
-		}
-	}
-}
-
-// Every method that takes or has a stored array must refuse it, apart from the listed ones.
-func TestStoredTypesHaveNoArithmetic(t *testing.T) {
-	stored, plain := array.FromSliceExact([]int64{1, 0, 1, 0}, 2, 2), array.Eye(2)
-	for method := range reflect.TypeFor[*array.Array]().Methods() {
-		isAllowed := slices.Contains([]string{"AsType", "Reshape", "Real", "Conj", "Conv2D"}, method.Name)
-		if isAllowed || method.Type.Out(0) != reflect.TypeOf(stored) {
-			continue
-		}
-		for position := range method.Type.NumIn() {
-			args := []reflect.Value{}
-			for typ := range method.Type.Ins() {
-				value := reflect.Zero(typ)
-				if reflect.TypeOf(plain).AssignableTo(typ) {
-					value = reflect.ValueOf(plain)
-				}
-				args = append(args, value)
-			}
-			if args[position].Type() != reflect.TypeOf(stored) {
-				continue
-			}
-			args[position] = reflect.ValueOf(stored)
-			call := method.Func.Call
-			if method.Type.IsVariadic() {
-				call = method.Func.CallSlice
-			}
-			err := call(args)[0].Interface().(*array.Array).Err()
-			if !strings.Contains(fmt.Sprint(err), "int64") {
-				t.Errorf("%s with a stored operand %d: the error is %v", method.Name, position, err)
-			}
-		}
 	}
 }

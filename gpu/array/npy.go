@@ -21,8 +21,8 @@ type npySource struct {
 	path     string
 	header   npy.Header
 	contents io.ReaderAt
-	offset   int64 // of the first element in contents
-	isExact  bool
+	offset   int64  // of the first element in contents
+	run      runner // is nil unless wide types are kept
 
 	// input names the task's input that holds the contents uncompressed, from inputOffset on. It may be empty.
 	input       string
@@ -31,8 +31,8 @@ type npySource struct {
 	verify func()
 }
 
-func openNPY(file *os.File, contents *io.SectionReader, isExact bool) *npySource {
-	s := &npySource{path: file.Name(), contents: contents, isExact: isExact}
+func openNPY(file *os.File, contents *io.SectionReader, run runner) *npySource {
+	s := &npySource{path: file.Name(), contents: contents, run: run}
 	s.header, s.offset = npy.ReadLarge(contents)
 	if name, isInput := strings.CutPrefix(filepath.Clean(s.path), "/in/"); isInput && inSandbox {
 		s.input = name
@@ -40,8 +40,8 @@ func openNPY(file *os.File, contents *io.SectionReader, isExact bool) *npySource
 	return s
 }
 
-func openMember(file *os.File, member *npz.Member, isExact bool) *npySource {
-	s := openNPY(file, member.Contents, isExact)
+func openMember(file *os.File, member *npz.Member, run runner) *npySource {
+	s := openNPY(file, member.Contents, run)
 	s.inputOffset = member.Offset
 	s.verify = member.Verify
 	if member.IsCompressed {
@@ -95,8 +95,8 @@ func (r stridedReader) ReadAt(data []byte, offset int64) (n int, err error) {
 // read returns the array of a shape whose elements begin at an offset.
 func (s *npySource) read(shape []int, offset int64) *Array {
 	header := s.header
-	if t := DType(slices.Index(fileTypes(), header.Type)); s.isExact && t.isWide() {
-		return s.readWide(t, shape, offset)
+	if t := DType(slices.Index(fileTypes(), header.Type)); s.run != nil && t.isWide() {
+		return s.arrange(s.readWide(t, count(shape), offset), shape)
 	}
 	if header.Type == host.Float64 {
 		noticeAbout(s.path, "holds float64, which is rounded to float32")
@@ -105,10 +105,19 @@ func (s *npySource) read(shape []int, offset int64) *Array {
 	switch {
 	case header.Type == host.Bool:
 		a = a.as(Bool)
+	case header.Type == host.Int32:
+		a = a.from(from32Bits)
+	case header.Type == host.Int64 || header.Type == host.Uint64:
+		a = a.from(from64BitFile)
 	case header.Complex:
 		a = a.fromPairs()
 	}
-	if header.ColumnMajor {
+	return s.arrange(a, shape)
+}
+
+// arrange gives a shape to a vector in the file's order.
+func (s *npySource) arrange(a *Array, shape []int) *Array {
+	if s.header.ColumnMajor {
 		reversed := slices.Clone(shape)
 		slices.Reverse(reversed)
 		return a.Reshape(reversed...).T()
@@ -124,17 +133,18 @@ func fileTypes() []host.Type {
 	}
 }
 
-func (s *npySource) readWide(t DType, shape []int, offset int64) *Array {
-	if s.header.Complex || s.header.BigEndian || s.header.ColumnMajor && len(shape) > 1 {
-		abort.Errorf("an array of %v must be real, little-endian and row-major; save np.ascontiguousarray(a, '<%c%d'), "+
-			"or a.view('f8') if it is complex", t, t.String()[0], t.wideSize())
+// readWide is like readNumbers for a wide type.
+func (s *npySource) readWide(t DType, n int, offset int64) *Array {
+	if s.header.Complex {
+		abort.Errorf("no array holds complex128; use Load, which rounds it, or save a.view('f8')")
 	}
-	n, size := count(shape), t.wideSize()
-	if s.input != "" && n >= transferLen {
-		return wideArray(t, graph().Input(s.input, s.inputOffset+offset, []int{n * size / wordSize}).AsWords(), shape)
+	size := t.wideSize()
+	if s.input != "" && !s.header.BigEndian && n >= transferLen {
+		words := graph().Input(s.input, s.inputOffset+offset, []int{n * size / wordSize}).AsWords()
+		return wideArray(t, words, []int{n}, s.run)
 	}
 	buffer := make([]byte, min(n, transferLen)*size)
-	return uploadWide(t, shape, func(start, end int) []byte {
+	return uploadWide(t, []int{n}, s.run, func(start, end int) []byte {
 		return s.fill(buffer[:(end-start)*size], offset+int64(start*size))
 	})
 }
@@ -149,19 +159,19 @@ func (s *npySource) readNumbers(offset int64, n int) *Array {
 	buffer := reinterpret[byte](make([]uint64, min(n, transferLen)+1)) // The words align it for every type.
 	return upload(n, func(start, end int) any {
 		data := s.fill(buffer[:(end-start)*size], offset+int64(start*size))
-		if header.BigEndian {
-			for number := range slices.Chunk(data, size) {
-				slices.Reverse(number)
-			}
-		}
 		return decode(header.Type, data)
 	})
 }
 
-// fill reads the bytes at an offset into data, and returns it.
+// fill reads the numbers at an offset into data in little-endian order, and returns it.
 func (s *npySource) fill(data []byte, offset int64) []byte {
 	if n, err := s.contents.ReadAt(data, offset); n < len(data) {
 		abort.On(err)
+	}
+	if s.header.BigEndian {
+		for number := range slices.Chunk(data, s.header.Type.Size()) {
+			slices.Reverse(number)
+		}
 	}
 	return data
 }

@@ -1,9 +1,12 @@
 package array
 
 import (
+	"math"
+
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/kernel"
 )
 
 // of applies f to arrays of any type. Its sums have the given number of terms.
@@ -16,12 +19,26 @@ func (f bilinearFunc) of(a, b *Array, terms int) *Array {
 		if terms > maxExact {
 			abort.Errorf("a sum of integer products has at most %d terms, not %d; use Mul and Sum", maxExact, terms)
 		}
-		return f.ofIntegers(a, b, terms)
+		result := f.ofIntegers(a, b, terms)
+		result.origin = a.origin.with(b.origin)
+		return result.checked(func() *lazy.Tensor { return f.estimate(a, b, terms) })
 	case Complex64:
 		x, y := a.complexParts(), b.complexParts()
 		return complexes(f(x.Re, y.Re).Sub(f(x.Im, y.Im)), f(x.Re, y.Im).Add(f(x.Im, y.Re)))
 	}
 	return floats(f(a.tensor(), b.tensor()))
+}
+
+// estimate applies f to integers in floats, closely enough to tell a wrap. Where the terms are so large that their
+// rounding could hide one, it is infinite.
+func (f bilinearFunc) estimate(a, b *Array, terms int) *lazy.Tensor {
+	const trusted = 1 << 46 // A sum of terms whose magnitudes add up to this is off by much less than 2^31.
+	x, y := a.rounded(), b.rounded()
+	if a.bounds.times(b.bounds).magnitude() <= trusted/max(terms, 1) {
+		return f(x, y)
+	}
+	isTrusted := f(x.Apply(kernel.Abs), y.Apply(kernel.Abs)).With(kernel.Less, trusted)
+	return isTrusted.Select(f(x, y), graph().Full(float32(math.Inf(1))))
 }
 
 // MatMul is NumPy's a @ b. It multiplies the matrices in the last two axes, and broadcasts over the others. A vector
@@ -39,6 +56,8 @@ func (a *Array) MatMul(b *Array) *Array {
 			return a.MatMul(b.ExpandDims(1)).Squeeze(-1)
 		case len(left) == 1:
 			return a.ExpandDims(0).MatMul(b).Squeeze(-2)
+		case a.wide != nil || b.wide != nil:
+			return matMulWide(a.pair(b, Bool))
 		}
 		return bilinearFunc((*lazy.Tensor).MatMul).of(a, b, left[len(left)-1])
 	})

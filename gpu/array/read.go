@@ -36,21 +36,28 @@ func (a *Array) Item() (item float64, err error) {
 	return item, err
 }
 
-// Float32s returns the elements of a real array in row-major order, converted as by AsType.
+// Float32s returns the elements of a real array in row-major order, converted as by AsType, except that an
+// integer must fit.
 func (a *Array) Float32s() (elements []float32, err error) {
-	err = catch(func() { elements = a.asAny(Float32).readPart(0, 0, a.Size()) })
+	if a.runner() != nil {
+		return readAll[float32](a)
+	}
+	err = catch(func() { elements = a.AsType(Float32).readPart(0, 0, a.Size()) })
 	return elements, err
 }
 
 // Int32s is like Float32s for int32.
 func (a *Array) Int32s() (elements []int32, err error) {
-	err = catch(func() { elements = a.asAny(Int32).readIntegers(0, a.Size()) })
+	if a.runner() != nil {
+		return readAll[int32](a)
+	}
+	err = catch(func() { elements = a.AsType(Int32).readIntegers(0, a.Size()) })
 	return elements, err
 }
 
 // Complex64s is like Float32s for complex64.
 func (a *Array) Complex64s() (elements []complex64, err error) {
-	err = catch(func() { elements = a.asAny(Complex64).readComplex(0, a.Size()) })
+	err = catch(func() { elements = a.AsType(Complex64).readComplex(0, a.Size()) })
 	return elements, err
 }
 

@@ -4,24 +4,28 @@ import (
 	"slices"
 
 	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/kernel"
 )
 
 type binaryFunc func(*Array, Operand) *Array
 
-// A reduction is an associative operation, both as a function of the reduce kernel and on whole arrays.
+// A reduction is an associative operation: in the reduce kernel, in the own kernels, and on whole arrays.
 type reduction struct {
 	function kernel.Function
+	op       own.Op
 	combine  binaryFunc
 	identity Operand // is nil if an empty axis is an error
 }
 
-func sum() reduction     { return reduction{kernel.ReduceSum, (*Array).Add, 0} }
-func product() reduction { return reduction{kernel.ReduceProduct, (*Array).Mul, 1} }
+func sum() reduction     { return reduction{kernel.ReduceSum, own.Add, (*Array).Add, 0} }
+func product() reduction { return reduction{kernel.ReduceProduct, own.Mul, (*Array).Mul, 1} }
+func minimum() reduction { return reduction{kernel.ReduceMin, own.Min, (*Array).Minimum, nil} }
+func maximum() reduction { return reduction{kernel.ReduceMax, own.Max, (*Array).Maximum, nil} }
 
 // Sum adds the elements along the given axes, or along all. It adds in blocks, so its error grows slowly with their
-// number. The sum of booleans is their count. A sum of integers that does not fit in int32 is an error.
+// number. The sum of booleans is their count. A sum of int32 that does not fit in int32 is an error.
 func (a *Array) Sum(axes ...int) *Array {
 	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(sum(), axes) })
 }
@@ -34,33 +38,38 @@ func (a *Array) Prod(axes ...int) *Array {
 // withoutOverflow applies an operation whose integer result NumPy would widen to 64 bits. If the bounds leave open
 // whether that has wrapped, it waits for the device, and compares it with the result in floats.
 func (a *Array) withoutOverflow(operation func(*Array) *Array) *Array {
-	result := operation(a.atLeast(Int32))
+	x := a.atLeast(Int32)
+	if x.dtype == Uint32 {
+		x = x.AsType(Uint64)
+	}
+	result := operation(x).from(max(x.origin, fromDefault))
 	if result.dtype != Int32 || result.bounds != anyInt32() {
 		return result
 	}
 	return try(func() *Array {
-		const halfAWrap = 1 << 31
-		if operation(a.as(Float32)).Sub(result).Abs().Greater(halfAWrap).Any().readBooleans(0, 1)[0] {
-			abort.Errorf("the result does not fit in int32; convert the array with AsType(array.Float32) first")
+		measured, hasWrapped := result.measure(operation(floats(x.rounded())).tensor())
+		if hasWrapped {
+			abort.Errorf("the result does not fit in int32; convert the array with Widen(array.Int64) or " +
+				"AsType(array.Float32) first")
 		}
-		return result
+		return measured
 	})
 }
 
 // Min returns the smallest element along the given axes, or along all. It is NaN if any element is.
-func (a *Array) Min(axes ...int) *Array {
-	return a.reduce(reduction{kernel.ReduceMin, (*Array).Minimum, nil}, axes)
-}
+func (a *Array) Min(axes ...int) *Array { return a.reduce(minimum(), axes) }
 
 // Max returns the largest element along the given axes, or along all. It is NaN if any element is.
-func (a *Array) Max(axes ...int) *Array {
-	return a.reduce(reduction{kernel.ReduceMax, (*Array).Maximum, nil}, axes)
-}
+func (a *Array) Max(axes ...int) *Array { return a.reduce(maximum(), axes) }
 
 // Any returns whether some element is nonzero along the given axes, or along all.
 func (a *Array) Any(axes ...int) *Array {
-	return a.then(func() *Array { return a.as(Bool) }).reduce(reduction{kernel.ReduceMax, (*Array).Or, false}, axes)
+	either := reduction{kernel.ReduceMax, own.Max, (*Array).Or, false}
+	return a.then(func() *Array { return a.as(Bool) }).reduce(either, axes)
 }
+
+// anyHolds waits for the device to learn whether some element is nonzero.
+func (a *Array) anyHolds() bool { return a.Any().readBooleans(0, 1)[0] }
 
 // All returns whether every element is nonzero along the given axes, or along all.
 func (a *Array) All(axes ...int) *Array { return a.Not().Any(axes...).Not() }
@@ -78,16 +87,17 @@ func (a *Array) Var(axes ...int) *Array {
 		for _, axis := range a.reducedAxes(axes) {
 			kept[axis] = 1
 		}
-		return a.Sub(a.Mean(axes...).Reshape(kept...)).squaredNorm().Mean(axes...)
+		x := a
+		if a.dtype == Int32 { // Rounding Unix times would lose their spread, so an integer near their mean goes first.
+			pivot := truncate(floats(a.rounded()).Mean(axes...).Reshape(kept...).tensor())
+			x = floats(difference(a, pivot))
+		}
+		return x.Sub(x.Mean(axes...).Reshape(kept...)).squaredNorm().Mean(axes...)
 	})
 }
 
 // Std returns the square root of Var.
 func (a *Array) Std(axes ...int) *Array { return a.Var(axes...).Sqrt() }
-
-func (a *Array) atLeast(t DType) *Array {
-	return a.then(func() *Array { return a.as(max(t, a.dtype)) })
-}
 
 // reducedAxes resolves the axes of a reduction. The longest comes first, because it leaves the least to the others.
 func (a *Array) reducedAxes(list []int) []int {
@@ -124,7 +134,13 @@ func (a *Array) reduce(r reduction, list []int) *Array {
 func (r reduction) along(a *Array, axis int) *Array {
 	n := a.shape()[axis]
 	if n == 0 {
-		return Full(r.identity, replaced(a.shape(), axis, 1)...).AsType(a.dtype)
+		return a.filled(r.identity, replaced(a.shape(), axis, 1)...)
+	}
+	if a.wide != nil {
+		for a.shape()[axis] > 1 {
+			a = a.fold(r.op, axis, false)
+		}
+		return a
 	}
 	bounds, kernelSuffices := a.bounds, len(a.parts) == 1
 	switch r.function {
@@ -135,7 +151,7 @@ func (r reduction) along(a *Array, axis int) *Array {
 		kernelSuffices = a.dtype == Float32
 	}
 	if !kernelSuffices {
-		return r.inHalves(a, axis)
+		return r.inHalves(a.from(unchecked), axis).from(a.origin)
 	}
 	result := a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Reduce(r.function, axis) })
 	result.bounds = bounds
@@ -174,43 +190,4 @@ func (a *Array) firstPosition(extreme *Array, axis int) *Array {
 func (a *Array) positions(axis int) *Array {
 	n := a.shape()[axis]
 	return Arange(n).Reshape(replaced(slices.Repeat([]int{1}, a.rank()), axis, n)...)
-}
-
-// CumSum returns the running sums along an axis.
-func (a *Array) CumSum(axis int) *Array {
-	return a.withoutOverflow(func(x *Array) *Array { return x.accumulate(sum(), axis) })
-}
-
-// CumProd returns the running products along an axis.
-func (a *Array) CumProd(axis int) *Array {
-	return a.withoutOverflow(func(x *Array) *Array { return x.accumulate(product(), axis) })
-}
-
-func (a *Array) accumulate(r reduction, axis int) *Array {
-	x := a.MoveAxis(axis, 0)
-	if x.Size() > 0 {
-		x = try(func() *Array { return r.scan(x.Reshape(x.shape()[0], -1)) }).Reshape(x.Shape()...)
-	}
-	return x.MoveAxis(0, axis)
-}
-
-// scan accumulates the rows of a matrix. It scans all blocks of rows at once, then the blocks' totals, and combines
-// both.
-func (r reduction) scan(a *Array) *Array {
-	const block = 16
-	n, width := a.shape()[0], a.shape()[1]
-	if n <= block {
-		rows := []*Array{a.Slice(0, 0, 1)}
-		for i := 1; i < n; i++ {
-			rows = append(rows, r.combine(rows[i-1], a.Slice(0, i, i+1)))
-		}
-		return Concat(0, rows...)
-	}
-	blocks := ceilDiv(n, block)
-	padded := a.Pad(0, 0, blocks*block-n).Reshape(blocks, block, width)
-	inner := r.scan(padded.MoveAxis(1, 0).Reshape(block, -1))
-	totals := r.scan(inner.At(-1).Reshape(blocks, width).Slice(0, 0, -1))
-	before := Concat(0, Full(r.identity, 1, width), totals)
-	result := r.combine(inner, before.Reshape(-1)).Reshape(block, blocks, width)
-	return result.MoveAxis(0, 1).Reshape(-1, width).Slice(0, 0, n)
 }

@@ -13,13 +13,22 @@ import (
 // With reuses the memory of a if the program has no other use for it.
 func (a *Array) With(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
-		values := toArrayBeside(a.dtype, value).as(a.dtype)
+		values := a.assignable(a.operand(value, Bool))
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
 		replace := func(_ *Array, part Operand) *Array { return toArray(part) }
 		return a.update(index, values, replace, (*Array).setRows)
 	})
+}
+
+// assignable converts values to the type of a, and gives them the origin that a has after their assignment.
+func (a *Array) assignable(values *Array) *Array {
+	o := a.origin
+	if o != from32Bits && values.dtype == Int32 {
+		o = o.with(values.origin)
+	}
+	return values.fitted(a.dtype, a.runner()).from(o)
 }
 
 // wholeMask returns the index if it is one mask with the shape of a, and otherwise nil.
@@ -38,11 +47,11 @@ func (a *Array) wholeMask(index []Index) *Array {
 // repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram. The sums are as accurate as those of Sum.
 func (a *Array) AddAt(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
-		values := toArrayBeside(a.dtype, value)
-		if values.dtype > a.dtype {
+		values := a.operand(value, Bool)
+		if commonType(values.dtype, a.dtype) != a.dtype {
 			abort.Errorf("cannot add %v to an array of %v; convert that with AsType", values.dtype, a.dtype)
 		}
-		return a.update(index, values.as(a.dtype), (*Array).Add, (*Array).addRows)
+		return a.update(index, a.assignable(values), (*Array).Add, (*Array).addRows)
 	})
 }
 
@@ -57,7 +66,7 @@ func (a *Array) update(
 	}
 	values = values.BroadcastTo(shape...)
 	switch {
-	case values.tensor().Len() == 0:
+	case count(values.shape()) == 0:
 		return a
 	case s.rows == nil:
 		return s.replaceView(a, onView(s.view(a), values))
@@ -73,6 +82,8 @@ func (a *Array) update(
 // addRows adds each of some rows to the row of the matrix a that has its number.
 func (a *Array) addRows(numbers, rows *Array) *Array {
 	switch {
+	case a.wide != nil:
+		return a.addWideRows(numbers, rows)
 	case a.dtype >= Float32:
 		return a.addFloatRows(numbers, rows)
 	case numbers.Size() > maxExact:
@@ -84,6 +95,22 @@ func (a *Array) addRows(numbers, rows *Array) *Array {
 		return graph().Full(0, a.shape()...).AddRows(words, x.Mul(factor))
 	})
 	return a.Add(sums.of(rows, Full(true), numbers.Size()))
+}
+
+// addWideRows is addRows for wide types. It sorts the rows, and doubles the length of their running sums until the
+// last row of each number holds the sum of all.
+func (a *Array) addWideRows(numbers, rows *Array) *Array {
+	order := numbers.ArgSort(0)
+	sorted, sums := numbers.At(order), rows.At(order)
+	for distance := 1; distance < numbers.Size(); distance *= 2 {
+		isSame := sorted.Slice(0, distance, End).Equal(sorted.Slice(0, 0, -distance))
+		if !isSame.anyHolds() {
+			break
+		}
+		earlier := Where(isSame.ExpandDims(1), sums.Slice(0, 0, -distance), 0)
+		sums = sums.Add(earlier.Pad(0, distance, 0))
+	}
+	return a.Add(a.filled(0, a.shape()...).setRows(sorted, sums))
 }
 
 // setRows is like addRows, but replaces. Kernels can only add, so it first finds the last source of each row.

@@ -114,18 +114,18 @@ func (s *selection) pick(positions *Array, lengths []int) {
 // leave open whether all are in range.
 func (a *Array) checkedPositions(n int) *Array {
 	abort.On(a.Err())
-	if a.dtype != Int32 {
-		abort.Errorf("positions must be int32, not %v; convert them with AsType(array.Int32)", a.dtype)
+	if !a.dtype.isInteger() {
+		abort.Errorf("positions must be integers, not %v; convert them with AsType(array.Int32)", a.dtype)
 	}
+	a = a.fitted(Int32, nil)
 	if valid := (interval{-n, n - 1}); a.Size() > 0 && !valid.contains(a.bounds) {
-		extremes := Stack(0, a.Min(), a.Max()).readIntegers(0, 2)
-		for _, position := range extremes {
-			host.Index(int64(position), n)
-		}
-		a = a.within(interval{int(extremes[0]), int(extremes[1])})
+		actual := a.actualBounds()
+		host.Index(int64(actual.low), n)
+		host.Index(int64(actual.high), n)
+		a = a.within(actual)
 	}
 	if a.bounds.low < 0 {
-		a = Where(a.Less(0), a.Add(n), a)
+		a = Where(a.Less(0), a.from(unchecked).Add(n), a)
 	}
 	return a.within(interval{0, max(n-1, 0)})
 }

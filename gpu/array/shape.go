@@ -42,7 +42,7 @@ func (a *Array) Reshape(shape ...int) *Array {
 			abort.Errorf("cannot reshape %v to %v", a.shape(), shape)
 		}
 		if a.wide != nil {
-			return wideArray(a.dtype, a.wide.words, lengths)
+			return wideArray(a.dtype, a.wide.words, lengths, a.wide.run)
 		}
 		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Reshape(lengths...) })
 	})

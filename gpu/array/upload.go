@@ -18,6 +18,9 @@ type Element interface {
 func FromSlice[T Element](elements []T, shape ...int) *Array {
 	return try(func() *Array {
 		a := upload(len(elements), func(start, end int) any { return elements[start:end] })
+		if _, isInt32 := any(elements).([]int32); isInt32 {
+			a = a.from(from32Bits)
+		}
 		if shape == nil {
 			return a
 		}
@@ -69,7 +72,7 @@ func (c *converter) convert(slice any) (DType, []byte) {
 		return Float32, lazy.Bytes(elements)
 	case []float64:
 		for _, x := range elements {
-			c.floats = append(c.floats, float32(x))
+			c.floats = append(c.floats, toFloat32(x))
 		}
 		return Float32, lazy.Bytes(c.floats)
 	case []complex64:
@@ -104,7 +107,7 @@ func narrow[T uint8 | int32 | int64 | uint64 | int](c *converter, elements []T) 
 	for i, x := range elements {
 		word := int32(x)
 		if T(word) != x || word < 0 && x > 0 {
-			abort.Errorf("the element %d does not fit in int32; convert the array to floats first", x)
+			abort.Errorf("the element %d does not fit in int32; use LoadExact or FromSliceExact, or convert it to a float", x)
 		}
 		words[i] = word
 		bounds = bounds.union(interval{int(word), int(word)})

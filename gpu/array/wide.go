@@ -1,26 +1,36 @@
 package array
 
 import (
-	"math"
-	"unsafe"
+	"reflect"
+	"slices"
 
 	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/internal/runner/abort"
+	host "idlemesh/gpu/internal/runner/array"
 )
 
 const wordSize = 4
 
-// A wide holds the elements of a type that is only stored, as Go and files lay them out.
+// A runner runs an own kernel, and returns its results.
+//
+// A module that can run own kernels needs a provider that allows them. Methods such as Add therefore never name
+// runKernel, but use the runner of their wide operand. The linker then drops runKernel from a program that makes no
+// wide array.
+type runner func(kernel any, args ...any) []*Array
+
+// A wide holds the elements of a wide type, as Go and files lay them out.
 type wide struct {
 	words lazy.Words
 	shape []int
+	run   runner
+	// number is the only element of an array that stands for a Go number, and otherwise nil.
+	number any
 }
 
-func wideArray(t DType, words lazy.Words, shape []int) *Array {
-	return &Array{dtype: t, wide: &wide{words, shape}}
+func wideArray(t DType, words lazy.Words, shape []int, run runner) *Array {
+	return &Array{dtype: t, wide: &wide{words: words, shape: shape, run: run}}
 }
-
-func (t DType) isWide() bool { return t > Complex64 && t.isValid() }
 
 // wideSize returns the bytes of an element.
 func (t DType) wideSize() int {
@@ -30,39 +40,23 @@ func (t DType) wideSize() int {
 	return 2 * wordSize
 }
 
-// requireArithmetic aborts if a has failed, or has a type that is only stored.
-func (a *Array) requireArithmetic() {
+// requireNarrow aborts if a has failed, or has a wide type.
+func (a *Array) requireNarrow() {
 	abort.On(a.Err())
 	if a.wide != nil {
-		refuseArithmetic(a.dtype)
+		abort.Errorf("this operation takes no array of %v; convert that with AsType(array.Float32)", a.dtype)
 	}
 }
 
-func refuseArithmetic(t DType) {
-	abort.Errorf("an array of %v is only stored; compute with it in a kernel of Map, or convert it with AsType", t)
-}
-
-// An ExactElement is a Go type whose DType is only stored.
+// An ExactElement is a Go type whose DType is wide.
 type ExactElement interface {
 	uint32 | int64 | uint64 | float64
 }
 
-// FromSliceExact is like FromSlice, except that the array keeps the elements' type, for [Map].
+// FromSliceExact is like FromSlice, except that the array keeps the elements' wide type.
 func FromSliceExact[T ExactElement](elements []T, shape ...int) *Array {
 	return try(func() *Array {
-		var t DType
-		switch any(elements).(type) {
-		case []uint32:
-			t = Uint32
-		case []int64:
-			t = Int64
-		case []uint64:
-			t = Uint64
-		default:
-			t = Float64
-		}
-		read := func(start, end int) []byte { return reinterpret[byte](elements[start:end]) }
-		a := uploadWide(t, []int{len(elements)}, read)
+		a := uploadSlice(elements, runKernel)
 		if shape == nil {
 			return a
 		}
@@ -70,119 +64,168 @@ func FromSliceExact[T ExactElement](elements []T, shape ...int) *Array {
 	})
 }
 
+func uploadSlice[T ExactElement](elements []T, run runner) *Array {
+	t := elementLayout{number: reflect.TypeFor[T]()}.dtype()
+	read := func(start, end int) []byte { return reinterpret[byte](elements[start:end]) }
+	return uploadWide(t, []int{len(elements)}, run, read)
+}
+
 // uploadWide is like upload for a function that returns the memory of the elements.
-func uploadWide(t DType, shape []int, read func(start, end int) []byte) *Array {
+func uploadWide(t DType, shape []int, run runner, read func(start, end int) []byte) *Array {
 	n, width := count(shape), t.wideSize()/wordSize
 	words := graph().Empty(n * width)
 	for start := 0; start < n; start += transferLen {
 		words.Write(start*width, read(start, min(n, start+transferLen)))
 	}
-	return wideArray(t, words.AsWords(), shape)
+	return wideArray(t, words.AsWords(), shape, run)
 }
 
-type number interface{ ExactElement | int32 | float32 }
-
-// readWide returns n elements from start on, whose size is that of T.
-func readWide[T ExactElement](a *Array, start, n int) []T {
-	elements := make([]T, n)
-	a.wide.words.Read(start*a.dtype.wideSize()/wordSize, reinterpret[byte](elements))
-	return elements
-}
-
-// readAs returns n elements of a real array from start on.
-func readAs[T number](a *Array, start, n int) []T {
-	a.requireReal()
-	switch a.dtype {
-	case Float32:
-		return convertAll[T](a.readPart(0, start, n))
+// wideConstant returns the array of a real Go number. It aborts if an integer does not fit in the type.
+func wideConstant(t DType, x Operand, run runner) *Array {
+	switch t {
 	case Uint32:
-		return convertAll[T](readWide[uint32](a, start, n))
+		return constantOf[uint32](x, run)
 	case Int64:
-		return convertAll[T](readWide[int64](a, start, n))
+		return constantOf[int64](x, run)
 	case Uint64:
-		return convertAll[T](readWide[uint64](a, start, n))
-	case Float64:
-		return convertAll[T](readWide[float64](a, start, n))
+		return constantOf[uint64](x, run)
 	}
-	return convertAll[T](a.readIntegers(start, n))
+	return constantOf[float64](x, run)
 }
 
-func isFloat[T number]() bool { return T(1)/2 != 0 }
-
-func convertAll[To, From number](elements []From) []To {
-	if same, ok := any(elements).([]To); ok {
-		return same
+func constantOf[T ExactElement](x Operand, run runner) *Array {
+	var element []T
+	switch v := reflect.ValueOf(x); {
+	case v.CanInt():
+		element = convertAll[T]([]int64{v.Int()})
+	case v.CanUint():
+		element = convertAll[T]([]uint64{v.Uint()})
+	default:
+		element = convertAll[T]([]float64{v.Float()})
 	}
-	converted := make([]To, len(elements))
-	for i, x := range elements {
-		y := To(x)
-		switch {
-		case isFloat[To]():
-		case isFloat[From]():
-			y = saturate[To](float64(x))
-		case From(y) != x || (y < 0) != (x < 0):
-			abort.Errorf("the element %v does not fit in %T; use a wider type or a float", x, y)
+	a := uploadSlice(element, run)
+	a.wide.shape = nil
+	a.wide.number = element[0]
+	return a
+}
+
+// kernelFor returns the kernel for the type of the wide array a.
+func (a *Array) kernelFor(forUint32, forInt64, forUint64, forFloat64 any) any {
+	return [...]any{forUint32, forInt64, forUint64, forFloat64}[a.dtype-Uint32]
+}
+
+// call runs an elementwise kernel with one result, using the runner of the wide array a.
+func (a *Array) call(kernel any, args ...any) *Array {
+	var shape []int
+	for i, x := range args {
+		b, isArray := x.(*Array)
+		if !isArray {
+			continue
 		}
-		converted[i] = y
+		shape = host.Broadcast(shape, b.shape()) // The runner would report a mismatch with the kernel's name.
+		if b.wide != nil && b.wide.number != nil {
+			args[i] = b.wide.number // A kernel gets a number without reading memory.
+		}
 	}
-	return converted
+	return a.wide.run(kernel, args...)[0]
 }
 
-// saturate truncates a float to the nearest integer of a type. Go leaves that to the platform.
-func saturate[T number](x float64) T {
-	var zero, smallest T
-	largest := uint64(math.MaxUint64) >> (64 - byteBits*unsafe.Sizeof(zero))
-	if zero-1 < 0 {
-		largest /= 2
-		smallest = -T(largest) - 1
-	}
-	switch {
-	case math.IsNaN(x):
-		return 0
-	case x >= float64(largest):
-		return T(largest)
-	case x <= float64(smallest):
-		return smallest
-	}
-	return T(x)
+// combineWide applies an operation from own.Add to own.Max to two wide arrays of one type.
+func combineWide(op own.Op, a, b *Array) *Array {
+	return a.call(a.kernelFor(own.CombineUint32, own.CombineInt64, own.CombineUint64, own.CombineFloat64), op, a, b)
 }
 
-// asAny is like as for all types.
-func (a *Array) asAny(t DType) *Array {
-	shape := a.shape()
-	switch {
-	case t == a.dtype:
+// withBitsAs returns the memory of the wide array a as another type of the same width.
+func (a *Array) withBitsAs(t DType) *Array { return wideArray(t, a.wide.words, a.shape(), a.wide.run) }
+
+// bits returns the wide array a as unsigned integers, for a kernel that only moves elements.
+func (a *Array) bits() *Array {
+	if a.dtype == Uint32 {
 		return a
-	case !t.isValid():
-		abort.Errorf("%v is not a type", t)
-	case t == Uint32:
-		return widen[uint32](a, t)
-	case t == Int64:
-		return widen[int64](a, t)
-	case t == Uint64:
-		return widen[uint64](a, t)
-	case t == Float64:
-		return widen[float64](a, t)
-	case a.wide == nil:
-		return a.as(t)
 	}
-	return upload(count(shape), func(start, end int) any {
-		switch t {
-		case Int32:
-			return readAs[int32](a, start, end-start)
-		case Bool:
-			holds := make([]bool, end-start)
-			for i, x := range readAs[float64](a, start, end-start) {
-				holds[i] = x != 0
-			}
-			return holds
-		}
-		return readAs[float32](a, start, end-start)
-	}).Reshape(shape...).as(t)
+	return a.withBitsAs(Uint64)
 }
 
-func widen[T ExactElement](a *Array, t DType) *Array {
-	a.requireReal()
-	read := func(start, end int) []byte { return reinterpret[byte](readAs[T](a, start, end-start)) }
-	return uploadWide(t, a.shape(), read)
+// selectWide is Where for two wide arrays of one type.
+func selectWide(mask, yes, no *Array) *Array {
+	kernel := yes.kernelFor(own.Select32, own.Select64, own.Select64, own.Select64)
+	return yes.call(kernel, mask.as(Float32), yes.bits(), no.bits()).withBitsAs(yes.dtype)
+}
+
+// gather returns the elements at some row-major positions of the wide array a, which another one may continue.
+func (a *Array) gather(positions any, continuation *Array) *Array {
+	if continuation == nil {
+		continuation = wideArray(a.dtype, graph().Empty(0).AsWords(), []int{0}, a.wide.run)
+	}
+	kernel := a.kernelFor(own.Gather32, own.Gather64, own.Gather64, own.Gather64)
+	return a.wide.run(kernel, positions, a.bits(), continuation.bits())[0].withBitsAs(a.dtype)
+}
+
+// rearrange is each for a wide array. Its memory can have no views, so f moves the positions of the elements instead.
+func (a *Array) rearrange(f func(*lazy.Tensor) *lazy.Tensor) *Array {
+	positions := Arange(a.Size()).Reshape(a.shape()...)
+	moved := positions.each(f)
+	if moved.tensor() == positions.tensor() {
+		return a
+	}
+	return a.gather(moved, nil)
+}
+
+// mergeWide is merge for wide arrays of one type.
+func mergeWide(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays []*Array) *Array {
+	var positions []*Array
+	start := 0
+	for _, a := range arrays {
+		count([]int{start + a.Size()})
+		positions = append(positions, Arange(a.Size()).Add(start).Reshape(a.shape()...))
+		start += a.Size()
+	}
+	first, second := joinHalves(arrays)
+	return first.gather(merge(f, positions...), second)
+}
+
+// joinHalves returns at most two arrays that have all elements of some wide arrays in order.
+func joinHalves(arrays []*Array) (first, second *Array) {
+	if len(arrays) == 1 {
+		return arrays[0], nil
+	}
+	var halves []*Array
+	for half := range slices.Chunk(arrays, ceilDiv(len(arrays), 2)) {
+		joined, rest := joinHalves(half)
+		if rest != nil {
+			joined = joined.gather(Iota(joined.Size()+rest.Size()), rest)
+		}
+		halves = append(halves, joined)
+	}
+	return halves[0], halves[1]
+}
+
+// fold combines each block of own.BlockLen terms along an axis of the wide array a. A running fold instead keeps the
+// result after each term, and takes an axis no longer than a block.
+func (a *Array) fold(op own.Op, axis int, isRunning bool) *Array {
+	shape := a.shape()
+	n, inner := shape[axis], count(shape[axis+1:])
+	if !isRunning {
+		shape = replaced(shape, axis, ceilDiv(n, own.BlockLen))
+	}
+	kernel := a.kernelFor(own.FoldUint32, own.FoldInt64, own.FoldUint64, own.FoldFloat64)
+	return a.wide.run(kernel, Iota(shape...), a, op, n, inner, isRunning)[0]
+}
+
+// matMulWide multiplies the matrices in the last two axes of two wide arrays of one type.
+func matMulWide(a, b *Array) *Array {
+	rows, depth, columns := a.Dim(-2), a.Dim(-1), b.Dim(-1)
+	switch {
+	case rows == 1 || columns == 1: // A kernel would have too few items, and these products take little memory.
+		return a.ExpandDims(-1).Mul(b.ExpandDims(-3)).Sum(-2).as(a.dtype)
+	case depth > own.DotLen:
+		half := depth / 2
+		first := matMulWide(a.Slice(-1, 0, half), b.Slice(-2, 0, half))
+		return first.Add(matMulWide(a.Slice(-1, half, End), b.Slice(-2, half, End)))
+	}
+	batch := host.Broadcast(a.shape()[:a.rank()-2], b.shape()[:b.rank()-2])
+	shape := func(rows, columns int) []int { return slices.Concat(batch, []int{rows, columns}) }
+	left, right := a.BroadcastTo(shape(rows, depth)...), b.BroadcastTo(shape(depth, columns)...)
+	kernel := a.kernelFor(own.DotUint32, own.DotInt64, own.DotUint64, own.DotFloat64)
+	return a.wide.run(kernel, Iota(shape(rows, columns)...), left, right, rows, depth, columns)[0]
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"idlemesh/gpu/array/testdata/maps"
 )
 
 // TestMapGivesTheNativeResults runs the calls that package array tests natively, and some that fail.
@@ -18,6 +20,8 @@ func TestMapGivesTheNativeResults(t *testing.T) {
 	m.Check(err)
 	module := filepath.Join(dir, "module")
 	equal(t, "the report", m.MustExec(m.Command(local, "submit", module)).Stdout, string(want))
+	equal(t, "the report on wide types", m.MustExec(m.Command(local, "submit", module, "--", "wide")).Stdout,
+		maps.WideReport())
 	m.Match(m.MustExec(m.Command(local, "submit", module, "--", "fail")).Stdout,
 		`main.go:13: kernel gather: item 3\b.*index out of range`, `main.go:17: kernel endless: item 5\b`,
 		`no kernel "unmarked"; mark`, `(?m)^3$`)

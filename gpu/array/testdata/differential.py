@@ -1,7 +1,7 @@
 """Draws random array programs, and checks the results of package array against NumPy.
 
     differential.py draw DIRECTORY SEED COUNT   writes programs.json and the inputs
-    differential.py check DIRECTORY             reads PROGRAM-STEP.npy, or PROGRAM-STEP.error
+    differential.py check DIRECTORY             reads PROGRAM-STEP.npy or .error, and .notice
 
 Each step is checked on the operands that the package itself has computed, so rounding errors do not accumulate.
 """
@@ -13,21 +13,25 @@ import sys
 import warnings
 
 import numpy as np
-from reference import BOOL, COMPLEX, FLOAT, INT, OPERATIONS, kind, narrow, tolerance
+from reference import OPERATIONS, REFUSALS, SOURCES, TYPES, evaluate, with_default_type
+from rule import COMPARISONS, fits, is_specified, is_wide, judge
 
-BINARY = ["Add", "Sub", "Mul", "Div", "Minimum", "Maximum", "Equal", "NotEqual", "Less", "LessEqual", "Greater",
-          "GreaterEqual", "And", "Or"]
+BOOL, INT, FLOAT, COMPLEX = range(4)
+BINARY = ["Add", "Sub", "Mul", "Div", "FloorDiv", "Mod", "Minimum", "Maximum", *COMPARISONS, "And", "Or", "ArcTan2",
+          "Hypot"]
+BITWISE = ["BitAnd", "BitOr", "BitXor"]
 REDUCTIONS = ["Sum", "Prod", "Min", "Max", "Any", "All", "Mean", "Var", "Std"]
-ALONG = ["ArgMin", "ArgMax", "CumSum", "CumProd", "Sort", "ArgSort", "Squeeze", "Flip", "FFT", "IFFT", "RFFT",
-         "ExpandDims"]
-ONLY_REAL = ["Minimum", "Maximum", "Clip", "Less", "LessEqual", "Greater", "GreaterEqual", "Sign", "Floor", "Ceil",
-             "Round", "Sqrt", "Log", "Sin", "Cos", "Tanh", "Sigmoid", "Erf", "Min", "Max", "ArgMin", "ArgMax", "Sort",
-             "ArgSort", "RFFT", "Pow", "AsType"]
-# Whether these overflow on the way depends on the order of their terms.
-REORDERED = ["Sum", "Mean", "Var", "Std", "CumSum", "MatMul", "Convolve", "Conv2D", "FFT", "IFFT", "RFFT", "IRFFT"]
-FILE_TYPES = [["?"], ["i4", "i8", ">i4"], ["f4", "f4", "f4", ">f4"], ["c8"]]
-REFUSALS = (ValueError, IndexError, TypeError)
+ALONG = ["ArgMin", "ArgMax", "CumSum", "CumProd", "CumMin", "CumMax", "Sort", "ArgSort", "Squeeze", "Flip", "FFT",
+         "IFFT", "RFFT", "ExpandDims"]
+FREQUENT = [*8 * BINARY[:4], *3 * ["At", "With", "AddAt", "Mod", "MatMul", "CumSum", "Std", "Less"]]
+FILE_TYPES = [["?"], ["i4", ">i4", "i8", "i8", "i8", "i8"], ["f4", "f4", ">f4", "f8"], ["c8"]]
+WIDE_FILE_TYPES = [["?"], ["i8", "i8", "i8", "u4", "u8"], ["f8"], ["c8"]]
+UNIX_TIME = 1_700_000_000
 MAX_SIZE = 100_000
+
+
+def kind(x):
+    return {"b": BOOL, "i": INT, "u": INT, "f": FLOAT, "c": COMPLEX}[np.asarray(x).dtype.kind]
 
 
 class Program:
@@ -37,6 +41,7 @@ class Program:
         self.numbers = np.random.default_rng(seed)
         self.values = []
         self.steps = []
+        self.has_wide_types = self.chance(0.25)
         self.values.append(self.saved(self.array(self.shape())))
         for _ in range(self.random.randint(4, 20)):
             self.extend()
@@ -53,31 +58,48 @@ class Program:
 
     def array(self, shape, wanted=None):
         if wanted is None:
-            wanted = self.random.choices([BOOL, INT, FLOAT, COMPLEX], [2, 6, 11, 1])[0]
+            wanted = self.random.choices([BOOL, INT, FLOAT, COMPLEX], [2, 8, 10, 1])[0]
         x = np.array(self.numbers.normal(size=shape) * self.random.choice([1, 1, 10]))
         if wanted == BOOL:
             return np.asarray(x > 0)
         if wanted == COMPLEX:
-            return narrow(x + 1j * self.numbers.normal(size=shape))
-        special = [np.nan, np.inf, -np.inf, 0, -0.0, 1, -1, 2.5, 3e7]
+            return np.asarray(x + 1j * self.numbers.normal(size=shape))
+        special = [np.nan, np.inf, -np.inf, 0, -0.0, 1, -1, 2.5, 3e7, 1000, UNIX_TIME]
         if wanted == INT:
-            limit = 2 ** self.random.choice([2, 2, 8, 12, 23, 24, 25, 31])
-            x, special = np.array(self.numbers.integers(-limit, limit, shape)), [0, -1, 1, -limit, limit - 1]
+            x, special = self.integers(shape)
+        elif self.chance(0.2):  # These are like probabilities, some of which are tiny.
+            x, special = x**8, [0]
+        elif self.chance(0.03):
+            special = [1e300, 1e-300, 1e30, 1e-30]
         if self.chance(0.3):
             x = np.where(self.numbers.random(shape) < 0.2, self.numbers.choice(special, shape), x)
-        return narrow(x)
+        return np.asarray(x)
+
+    def integers(self, shape):
+        """Returns an array, and values at the limits of its range."""
+        if self.chance(0.15):
+            return UNIX_TIME + self.numbers.integers(0, self.random.choice([60, 86400, 10**8]), shape), [UNIX_TIME]
+        large = [40, 53, 63] if self.has_wide_types or self.chance(0.03) else []
+        limit = 2 ** self.random.choice([2, 2, 8, 12, 16, 23, 24, 25, 31, *large])
+        return self.numbers.integers(-limit, limit, shape), [0, -1, 1, -limit, limit - 1]
 
     def saved(self, x):
+        """Adds a step that loads x in some type, and returns its value."""
         path = f"{self.prefix}-input{len(self.steps)}.npy"
-        np.save(path, x.astype(self.random.choice(FILE_TYPES[kind(x)]), order=self.random.choice("CCF")))
-        self.steps.append(["Load", path])
-        return x
+        is_exact = self.has_wide_types and self.chance(0.6)
+        dtype = self.random.choice((WIDE_FILE_TYPES if is_exact else FILE_TYPES)[kind(x)])
+        if dtype[0] == "u" and x.size and x.min() < 0 and x.min() >= -MAX_SIZE:  # This may be an array of positions.
+            dtype = "i8"
+        source = "FromSlice" if dtype == "i8" and self.chance(0.4) else "Load"
+        np.save(path, x.astype(dtype, order=self.random.choice("C" if source == "FromSlice" else "CCF")))
+        self.steps.append(["LoadExact" if is_exact else source, path])
+        return evaluate("Load", [path])
 
     def operand(self, shape, wanted=None):
         """Returns a number or an array that, as a rule, broadcasts to the shape."""
         if self.chance(0.3):
             integers = [0, 1, -1, 2, 7, -3, 1000, 70001, 2**31 - 1]
-            floats = [0.5, -1.25, 0.1]
+            floats = [0.5, -1.25, 0.1, UNIX_TIME + 30.5]
             return self.random.choice({BOOL: [True], INT: integers}.get(wanted, integers + 3 * floats))
         known = [x for x in self.values if x is not None and x.shape == tuple(shape) and wanted in (None, kind(x))]
         if known and self.chance(0.6):
@@ -86,11 +108,16 @@ class Program:
         return self.array(shape[self.random.choice([0, 0, 1, 2]):], wanted)
 
     def positions(self, n, shape):
-        beyond = self.chance(0.03)
-        return narrow(self.numbers.integers(-n, max(n, 1) + beyond, shape))
+        """Returns positions of an axis. Some arrays have one that is out of range, and some repeat a few."""
+        x = np.array(self.numbers.integers(-n, max(n, 1), shape))
+        if x.size > 1 and self.chance(0.3):
+            x = self.numbers.choice(x.ravel()[:2], shape)
+        if x.size and self.chance(0.04):
+            x.flat[self.random.randrange(x.size)] = self.random.choice([n, -n - 1, 2**24 + 1, -2**31])
+        return x
 
     def index(self, a):
-        index, shape, axis = [], self.random.choice([(), (1,), (6,), (40,), (2, 3)]), 0
+        index, shape, axis = [], self.random.choice([(), (1,), (6,), (40,), (2, 3), (3000,)]), 0
         while axis < a.ndim and (not index or self.chance(0.85)):
             n = a.shape[axis]
             form = self.random.choice(["slice", "slice", "slice", "integer", "None", "...", "positions", "mask"])
@@ -118,20 +145,34 @@ class Program:
         mode = r.choice(["full", "same", "valid"])
         if name in BINARY:
             return [a, self.array(self.shape()[:2]) if a.size < 100 and self.chance(0.1) else self.operand(shape)]
+        if name in BITWISE:
+            return [a, self.operand(shape, r.choice([INT, INT, INT, BOOL]))]
+        if "Bincount" in name or "Histogram" in name:
+            return self.binning_arguments(name, a)
+        if name == "SearchSorted":
+            return [np.sort(self.array([r.choice([0, 1, 2, 7, 8, 300])], r.choice([kind(a), None]))), a,
+                    r.choice(["left", "right"])]
+        if name == "OneHot" and self.chance(0.7):
+            return [self.positions(8, shape), 8]
         if name in REDUCTIONS:
             return [a, *(i - r.choice([0, a.ndim]) for i in r.sample(range(a.ndim), r.randint(0, a.ndim)))]
         if name in ALONG:
             return [a, axis]
         if name in ("With", "AddAt"):
             index = self.index(a)
-            return [a, self.operand(OPERATIONS["At"](a, *index).shape, kind(a)), *index]
+            selected = OPERATIONS["At"](a, *index).shape
+            if np.prod(selected) > MAX_SIZE:
+                raise ValueError("the selection is too large")
+            return [a, self.operand(selected, kind(a) if self.chance(0.9) else None), *index]
         if name in ("Concat", "Stack"):
             return [axis, a, *(r.choice([a, self.array(shape)]) for _ in range(r.randint(0, 2)))]
-        whole = self.positions(9, shape)
-        exponents = [0, 1, 2, 3, 7, 0.5, 1.5, -1.5, -0.5, 0.3, self.array(shape, FLOAT), narrow(abs(whole))]
+        whole = np.array(self.numbers.integers(-9, 9, shape))
+        shifts = [0, 1, 5, 16, 31, 32, 70, whole, np.asarray(4 * abs(whole))]
+        exponents = [0, 1, 2, 3, 7, 0.5, 1.5, -1.5, -0.5, 0.3, self.array(shape, FLOAT), np.asarray(abs(whole))]
         exponents += [-1, -2, whole]
         others = {
-            "FloorDiv": lambda: [self.operand(shape, INT)], "Mod": lambda: [self.operand(shape, INT)],
+            "ShiftLeft": lambda: [r.choice(shifts)], "ShiftRight": lambda: [r.choice(shifts)],
+            "Widen": lambda: [r.randrange(len(TYPES) if self.has_wide_types else COMPLEX)],
             "Pow": lambda: [r.choice(exponents)], "Clip": lambda: r.choice([[-2, 3], [-0.5, 1.5]]),
             "Where": lambda: [self.operand(shape), self.operand(shape)], "AsType": lambda: [r.randint(BOOL, COMPLEX)],
             "Reshape": lambda: r.choice([[-1], shape[::-1], [2, -1], [-1, n], [*shape, 1]]),
@@ -148,8 +189,20 @@ class Program:
         }
         return [a, *others.get(name, list)()]
 
+    def binning_arguments(self, name, a):
+        if "Histogram" in name:
+            candidates = np.concatenate([a.ravel()[:5], self.array([self.random.choice([2, 9, 300])], kind(a))])
+            args = [a, np.sort(candidates) if self.chance(0.95) else candidates]
+        else:
+            bins = self.positions(self.random.choice([2, 16, 1000]), [self.random.choice([0, 5, 300, 50_000])])
+            args = [self.random.choices([abs(bins), bins, a], [8, 1, 1])[0], self.random.choice([0, 16, 1000])]
+        if "Weighted" in name:
+            weights = self.array(args[0].shape)
+            args.insert(1, weights if self.chance(0.7) else np.full(weights.shape, 20.3))
+        return args
+
     def extend(self):
-        name = self.random.choice([*OPERATIONS, *8 * BINARY[:4], *3 * ["At", "With", "AddAt", "Mod", "MatMul"]])
+        name = self.random.choice([*OPERATIONS, *FREQUENT])
         known = [x for x in self.values if x is not None]
         try:
             args = self.arguments(name, known[-1] if self.chance(0.65) else self.random.choice(known))
@@ -160,86 +213,58 @@ class Program:
         result = evaluate(name, args)
         if result is None or result.size <= MAX_SIZE:
             self.steps.append([name, *map(self.encode, args)])
-            self.values.append(result)
+            may_fail = result is not None and kind(result) == INT and not fits(result, np.int32)
+            self.values.append(None if may_fail and not self.has_wide_types and self.chance(0.7) else result)
 
     def encode(self, x):
         if not isinstance(x, np.ndarray):
             return x
         if not any(x is known for known in self.values):
             self.values.append(self.saved(x))
+            return [len(self.values) - 1]
         return [[x is known for known in self.values].index(True)]
 
 
-def is_specified(name, args):
-    """Reports false for what the package refuses by design, and where NumPy's own result is an accident."""
-    arrays = [x for x in args if isinstance(x, np.ndarray)]
-    highest = max(map(kind, arrays))
-    sizes = np.abs(np.concatenate([x.ravel() for x in arrays]).astype(complex))
-    finite = sizes[np.isfinite(sizes) & (sizes > 0)]
-    is_moderate = ((finite > 1e-12) & (finite < 1e12)).all()
-    if name in ONLY_REAL and highest == COMPLEX or name in ("FloorDiv", "Mod") and highest > INT:
-        return False
-    if name in ("Convolve", "Conv2D", "IRFFT") and arrays[0].size == 0:
-        return False
-    if name in ("Prod", "CumProd") and highest > INT and np.abs(np.log2(finite)).sum() > 120:
-        return False
-    if highest == COMPLEX and (name == "Exp" and (sizes > 80).any() or name == "Div" and not np.all(args[1])):
-        return False
-    if highest == COMPLEX or "FFT" in name:  # Libraries differ in which part of a complex result an infinity spoils.
-        return is_moderate and np.isfinite(sizes).all()
-    return is_moderate or name not in REORDERED
-
-
-def evaluate(name, args):
-    """Returns None if NumPy refuses the step."""
-    try:
-        return narrow(np.load(*args) if name == "Load" else OPERATIONS[name](*args))
-    except REFUSALS:
-        return None
-
-
-def objection(name, args, have):
-    want = evaluate(name, args)
-    if isinstance(have, str):
-        # NumPy checks no positions if it selects nothing.
-        is_unchecked = "out of range for an axis" in have and want is not None and want.size == 0
-        return None if want is None or is_unchecked else f"refused: {have}"
-    if want is None:
-        return "NumPy refuses this"
-    if (have.shape, have.dtype) != (want.shape, want.dtype):
-        return f"{have.dtype}{have.shape}, want {want.dtype}{want.shape}"
-    right = have == want
-    if kind(want) > INT:
-        allowed = tolerance(name, args, want)
-        allowed = np.where(allowed > 0, allowed + np.finfo(np.float32).tiny, 0)
-        right = right | np.isnan(have) & np.isnan(want) | np.isfinite(want) & (np.abs(have - want) <= allowed)
-    return None if right.all() else f"{have[~right][:4]}, want {want[~right][:4]}"
+def check_program(directory, p, steps):
+    """Yields each step's name and verdict, and a description if it breaks the rule."""
+    results, operands = [], []  # An operand has the package's values in the type that NumPy would have given them.
+    for i, (name, *encoded) in enumerate(steps):
+        error, notice = directory / f"{p}-{i}.error", directory / f"{p}-{i}.notice"
+        have = error.read_text() if error.exists() else np.load(error.with_suffix(".npy"))
+        results.append(have)
+        operands.append(None)
+        used = [x[0] for x in encoded if isinstance(x, list)]
+        if any(operands[j] is None for j in used):
+            yield name, "after a failure", None
+            continue
+        args = [operands[x[0]] if isinstance(x, list) else x for x in encoded]
+        is_compared = is_specified(name, args)
+        if not isinstance(have, str):
+            want = evaluate(name, args)
+            is_int64 = have.dtype == np.int32 and (want is None or want.dtype != np.int32)
+            operands[i] = have.astype(np.int64) if is_int64 else with_default_type(have)
+        if not is_compared:
+            yield name, "not specified", None
+            continue
+        has_wide_operand = any(is_wide(results[j]) for j in used)
+        verdict, details = judge(name, args, has_wide_operand, have, notice.read_text() if notice.exists() else "")
+        if details is not None:
+            shown = [f"{results[x[0]].dtype}{results[x[0]].shape}" if isinstance(x, list) else x for x in encoded]
+            details = f"program {p}, step {i}: {name}{shown}: {verdict}: {details}"
+        yield name, verdict, details
 
 
 def check(directory):
-    counts = collections.Counter(wrong=0)
+    verdicts, faults = collections.Counter(), collections.defaultdict(collections.Counter)
     for p, steps in enumerate(json.loads((directory / "programs.json").read_text())):
-        values = []
-        for i, (name, *encoded) in enumerate(steps):
-            error = directory / f"{p}-{i}.error"
-            have = error.read_text() if error.exists() else np.load(error.with_suffix(".npy"))
-            values.append(have)
-            args = [values[x[0]] if isinstance(x, list) else x for x in encoded]
-            has_failed_operand = any(isinstance(x, list) and isinstance(values[x[0]], str) for x in encoded)
-            if has_failed_operand or name != "Load" and not is_specified(name, args):
-                counts["not compared"] += 1
-                continue
-            counts["steps"] += 1
-            if isinstance(have, str):
-                counts["refused"] += 1
-            else:
-                counts.update({"empty": int(have.size == 0), "with NaN": int(np.isnan(have).any())})
-            if text := objection(name, args, have):
-                counts["wrong"] += 1
-                operands = [f"{x.dtype}{x.shape}" if isinstance(x, np.ndarray) else x for x in args]
-                print(f"program {p}, step {i}: {name}{operands}: {text}")
-    print(dict(counts))
-    return counts["wrong"] == 0
+        for name, verdict, details in check_program(directory, p, steps):
+            verdicts["loaded" if name in SOURCES and verdict == "right" else verdict] += 1
+            if details:
+                faults[verdict][name] += 1
+                print(details)
+    for verdict, count in verdicts.most_common():
+        print(f"{count:6} {verdict}", dict(faults[verdict]) if verdict in faults else "")
+    return not faults
 
 
 def main(command, directory, seed=0, count=0):

@@ -1,49 +1,32 @@
-"""Says in NumPy what each operation of package array must return, and within which error."""
+"""Says in plain NumPy what each operation of package array must return. It knows nothing of 32-bit types.
+
+The operands are int64, float64 and complex128, unless the program has asked for another integer type.
+"""
 import math
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
-TYPES = [np.bool_, np.int32, np.float32, np.complex64]
-BOOL, INT, FLOAT, COMPLEX = range(4)
+# These are the values of array.DType.
+TYPES = [np.bool_, np.int32, np.float32, np.complex64, np.uint32, np.int64, np.uint64, np.float64]
 
 
-def kind(x):
-    return {"b": BOOL, "i": INT, "u": INT, "f": FLOAT, "c": COMPLEX}[np.asarray(x).dtype.kind]
-
-
-def narrow(x):
-    """Returns x in the 32 bits that the package has for its kind."""
-    return np.asarray(x).astype(TYPES[kind(x)])
-
-
-def widen(x):
-    return x.astype({FLOAT: np.float64, COMPLEX: np.complex128}.get(kind(x), x.dtype))
-
-
-def promote(least, *operands):
-    common = TYPES[max(least, *map(kind, operands))]
-    return [np.asarray(x).astype(common) for x in operands]
-
-
-def elementwise(f, least=BOOL):
-    return lambda *operands: f(*promote(least, *operands))
-
-
-def reduction(f, least=BOOL):
+def reduction(f):
     def reduce(a, *axes):
         for axis in axes:
             a.shape[axis]  # Some of NumPy's reductions accept an axis that a scalar does not have.
-        result = f(widen(*promote(least, a)), axis=axes or None)
-        if kind(result) == INT and np.any(np.abs(f(a.astype(float), axis=axes or None) + 0.5) > 2**31):
-            raise ValueError("the package refuses what NumPy would widen beyond int32")
-        return result
+        return f(a, axis=axes or None)
 
     return reduce
 
 
 def along(f):
     return lambda a, axis: reduction(lambda x, **_: f(x, axis=axis))(a, axis)
+
+
+def function(f):
+    """NumPy would compute a function of booleans in float16."""
+    return lambda *operands: f(*(np.multiply(x, 1.0) if np.asarray(x).dtype == bool else x for x in operands))
 
 
 def subscripts(index):
@@ -55,20 +38,14 @@ def subscripts(index):
 
 def assign(a, value, *index):
     a = a.copy()
-    a[subscripts(index)] = as_type(np.asarray(value), kind(a))
+    a[subscripts(index)] = value
     return a
 
 
 def add_at(a, value, *index):
-    sums, index = np.array(widen(a)), subscripts(index)
+    sums, index = a.copy(), subscripts(index)
     np.add.at(sums, index, np.broadcast_to(value, a[index].shape).astype(a.dtype))
     return sums
-
-
-def as_type(a, target):
-    if kind(a) == FLOAT and target == INT:  # NumPy leaves values beyond the range to the platform.
-        a = np.nan_to_num(a).clip(-2**31, 2**31 - 128)
-    return a.astype(TYPES[target])
 
 
 def on_axis(a, axis, item, default):
@@ -78,7 +55,6 @@ def on_axis(a, axis, item, default):
 
 
 def correlate(images, filters, mode, centre):
-    images, filters = map(widen, promote(BOOL, images, filters))
     sides = filters.shape[2:]
     padding = [{"full": (n - 1, n - 1), "same": (centre(n), n - 1 - centre(n)), "valid": (0, 0)}[mode] for n in sides]
     windows = sliding_window_view(np.pad(images, [(0, 0), (0, 0), *padding]), sides, (2, 3))
@@ -87,7 +63,7 @@ def correlate(images, filters, mode, centre):
 
 def convolve(a, f, mode):
     if a.ndim == f.ndim == 1 and a.size >= f.size and np.isfinite(f).all():
-        return np.convolve(*map(widen, promote(BOOL, a, f)), mode)
+        return np.convolve(a, f, mode)
     if f.ndim == 1:
         return convolve(a[..., None, :], f[None], mode)[..., 0, :]
     images = a.reshape(math.prod(a.shape[:-2]), 1, a.shape[-2], a.shape[-1])
@@ -96,79 +72,98 @@ def convolve(a, f, mode):
 
 
 def power(a, p):
-    if np.isscalar(p) and p == 0.5:  # NumPy's ** has this shortcut too.
-        return np.sqrt(*promote(FLOAT, a))
-    return np.power(*(widen(x.copy()) for x in np.broadcast_arrays(*promote(INT, a, p))))
+    if np.isscalar(p):
+        return a**p
+    # NumPy's shortcuts for one exponent, which differ at -0 and -Inf, must not depend on the layout of an array.
+    return np.power(*(x.copy() for x in np.broadcast_arrays(a, p)))
 
 
-def function(f):
-    return lambda a: f(widen(*promote(FLOAT, a)))
+def one_hot(a, n):
+    if a.dtype == bool:
+        raise IndexError("a mask names no positions")
+    return np.eye(n)[a]
 
+
+def weighted_bincount(a, weights, n):
+    """Unlike np.bincount, this also takes weights that are more precise than float64."""
+    counts = np.bincount(a, weights.astype(float) if weights.dtype == np.longdouble else weights, n)
+    sums = np.zeros(counts.shape, np.result_type(float, weights))
+    np.add.at(sums, a.astype(int), weights)
+    return sums
+
+
+def weighted_histogram(a, weights, edges):
+    """np.histogram subtracts running sums of the weights, so a large weight would spoil the other bins."""
+    np.histogram(a, edges, weights=weights * 1.0)
+    is_inside = [(a >= low) & (a < high) for low, high in zip(edges, edges[1:])]
+    if is_inside:
+        is_inside[-1] |= a == edges[-1]
+    return np.array([weights[mask].sum(dtype=np.result_type(float, weights)) for mask in is_inside])
+
+
+FUNCTIONS = {
+    "Sqrt": np.sqrt, "Cbrt": np.cbrt, "Exp": np.exp, "Expm1": np.expm1, "Log": np.log, "Log1p": np.log1p,
+    "Log2": np.log2, "Log10": np.log10, "Sin": np.sin, "Cos": np.cos, "Tan": np.tan, "ArcSin": np.arcsin,
+    "ArcCos": np.arccos, "ArcTan": np.arctan, "Sinh": np.sinh, "Cosh": np.cosh, "Tanh": np.tanh,
+    "ArcSinh": np.arcsinh, "ArcCosh": np.arccosh, "ArcTanh": np.arctanh, "Erf": np.vectorize(math.erf, otypes=[float]),
+    "Sigmoid": lambda x: 1 / (1 + np.exp(-1.0 * x)), "ArcTan2": np.arctan2, "Hypot": np.hypot,
+}
 
 OPERATIONS = {
-    "Add": elementwise(np.add), "Sub": elementwise(np.subtract, INT), "Mul": elementwise(np.multiply),
-    "Div": elementwise(np.divide, FLOAT), "FloorDiv": elementwise(np.floor_divide, INT),
-    "Mod": elementwise(np.mod, INT), "Pow": power, "Minimum": elementwise(np.minimum),
-    "Maximum": elementwise(np.maximum), "Clip": elementwise(np.clip), "Equal": elementwise(np.equal),
-    "NotEqual": elementwise(np.not_equal), "Less": elementwise(np.less), "LessEqual": elementwise(np.less_equal),
-    "Greater": elementwise(np.greater), "GreaterEqual": elementwise(np.greater_equal),
-    "And": np.logical_and, "Or": np.logical_or, "Not": np.logical_not, "IsNaN": np.isnan, "IsFinite": np.isfinite,
-    "Where": lambda condition, yes, no: np.where(condition, *promote(BOOL, yes, no)),
-    "Neg": elementwise(np.negative, INT), "Abs": np.abs, "Sign": elementwise(np.sign, INT), "Square": lambda a: a * a,
-    "Floor": np.floor, "Ceil": np.ceil, "Round": lambda a: np.round(a).astype(a.dtype),
-    "Sqrt": function(np.sqrt), "Exp": function(np.exp), "Log": function(np.log), "Sin": function(np.sin),
-    "Cos": function(np.cos), "Tanh": function(np.tanh), "Sigmoid": function(lambda x: 1 / (1 + np.exp(-x))),
-    "Erf": function(np.vectorize(math.erf, otypes=[float])),
-    "Real": np.real, "Imag": np.imag, "Conj": lambda a: np.conj(a).astype(a.dtype), "AsType": as_type,
+    **{name: function(f) for name, f in FUNCTIONS.items()},
+    "Add": np.add, "Sub": np.subtract, "Mul": np.multiply, "Div": np.divide, "FloorDiv": np.floor_divide,
+    "Mod": np.mod, "Pow": power, "Minimum": np.minimum, "Maximum": np.maximum, "Clip": np.clip, "Equal": np.equal,
+    "NotEqual": np.not_equal, "Less": np.less, "LessEqual": np.less_equal, "Greater": np.greater,
+    "GreaterEqual": np.greater_equal, "And": np.logical_and, "Or": np.logical_or, "Not": np.logical_not,
+    "BitAnd": np.bitwise_and, "BitOr": np.bitwise_or, "BitXor": np.bitwise_xor, "BitNot": np.invert,
+    "ShiftLeft": np.left_shift, "ShiftRight": np.right_shift,
+    "IsNaN": np.isnan, "IsInf": np.isinf, "IsFinite": np.isfinite, "Where": np.where,
+    "Neg": np.negative, "Abs": np.abs, "Sign": np.sign, "Square": lambda a: a * a,
+    "Floor": np.floor, "Ceil": np.ceil, "Trunc": np.trunc, "Round": lambda a: np.round(a).astype(a.dtype),
+    "Real": np.real, "Imag": np.imag, "Conj": lambda a: np.conj(a).astype(a.dtype),
+    "AsType": lambda a, t: a.astype(TYPES[t]), "Widen": lambda a, t: a.astype(TYPES[t]),
     "Sum": reduction(np.sum), "Prod": reduction(np.prod), "Min": reduction(np.min), "Max": reduction(np.max),
-    "Any": reduction(np.any), "All": reduction(np.all), "Mean": reduction(np.mean, FLOAT),
-    "Var": reduction(np.var, FLOAT), "Std": reduction(np.std, FLOAT),
-    "ArgMin": along(np.argmin), "ArgMax": along(np.argmax), "CumSum": along(np.cumsum), "CumProd": along(np.cumprod),
+    "Any": reduction(np.any), "All": reduction(np.all), "Mean": reduction(np.mean), "Var": reduction(np.var),
+    "Std": reduction(np.std), "ArgMin": along(np.argmin), "ArgMax": along(np.argmax),
+    "CumSum": along(np.cumsum), "CumProd": along(np.cumprod),
+    "CumMin": along(np.minimum.accumulate), "CumMax": along(np.maximum.accumulate),
     "Sort": along(np.sort), "ArgSort": along(lambda a, axis: np.argsort(a, axis, kind="stable")),
+    "SearchSorted": np.searchsorted, "Bincount": lambda a, n: np.bincount(a, minlength=n),
+    "WeightedBincount": weighted_bincount,
+    "Histogram": lambda a, edges: np.histogram(a, edges)[0], "WeightedHistogram": weighted_histogram,
     "Reshape": lambda a, *shape: a.reshape(shape), "T": np.transpose, "Transpose": lambda a, *axes: a.transpose(*axes),
     "MoveAxis": np.moveaxis, "ExpandDims": np.expand_dims, "Squeeze": along(np.squeeze), "Flip": np.flip,
     "BroadcastTo": lambda a, *shape: np.broadcast_to(a, shape), "Roll": lambda a, axis, shift: np.roll(a, shift, axis),
     "Slice": lambda a, axis, start, end: a[on_axis(a, axis, slice(start, end), slice(None))],
     "Pad": lambda a, axis, *widths: np.pad(a, on_axis(a, axis, widths, (0, 0))),
-    "Concat": lambda axis, *arrays: np.concatenate(promote(BOOL, *arrays), axis),
-    "Stack": lambda axis, *arrays: np.stack(promote(BOOL, *arrays), axis),
+    "Concat": lambda axis, *arrays: np.concatenate(arrays, axis),
+    "Stack": lambda axis, *arrays: np.stack(arrays, axis),
     "At": lambda a, *index: a[subscripts(index)], "With": assign, "AddAt": add_at, "Nonzero": np.flatnonzero,
     "Take": lambda a, axis, positions: a[on_axis(a, axis, positions, slice(None))],
-    "TakeAlong": lambda a, axis, positions: np.take_along_axis(a, positions, axis),
-    "OneHot": lambda a, n: (a[..., None] == np.arange(n)).astype(np.float32),
-    "MatMul": lambda a, b: np.matmul(*map(widen, promote(BOOL, a, b))), "Convolve": convolve,
+    "TakeAlong": lambda a, axis, positions: np.take_along_axis(a, positions, axis), "OneHot": one_hot,
+    "MatMul": np.matmul, "Convolve": convolve,
     "Conv2D": lambda a, filters, mode: correlate(a, filters, mode, lambda n: (n - 1) // 2),
     "FFT": along(np.fft.fft), "IFFT": along(np.fft.ifft), "RFFT": along(np.fft.rfft),
-    "IRFFT": lambda a, axis, n: np.fft.irfft(widen(a), n, axis),
+    "IRFFT": lambda a, axis, n: np.fft.irfft(a, n, axis),
 }
 
-# This is eight units in the last place of 1.
-EPSILON = 2.0**-20
+# Each of these makes an array of a file. FromSlice passes its elements through a Go slice.
+SOURCES = ["Load", "LoadExact", "FromSlice"]
+REFUSALS = (ValueError, IndexError, TypeError, OverflowError)
 
 
-def tolerance(name, args, want):
-    """Returns the absolute error that float32 excuses. It is zero for an operation that rounds at most once."""
-    sizes = [np.abs(widen(*promote(FLOAT, x))) if isinstance(x, np.ndarray) else x for x in args]
-    size = np.abs(widen(want))
-    if name in ("Sum", "Mean", "CumSum", "MatMul", "Convolve", "Conv2D"):
-        return 4 * EPSILON * OPERATIONS[name](*sizes)
-    if name == "AddAt":
-        return 4 * EPSILON * add_at(sizes[0], np.abs(widen(*promote(FLOAT, args[1]))), *args[2:])
-    if name in ("Prod", "CumProd"):
-        return EPSILON * size * max(args[0].size, 1)
-    if name in ("Var", "Std"):
-        error_of_mean = 4 * EPSILON * OPERATIONS["Mean"](*sizes)
-        return 4 * EPSILON * size + error_of_mean ** (2 if name == "Var" else 1)
-    if "FFT" in name:
-        divisor = want.shape[args[1]] / 2 if name[0] == "I" else 1
-        return 2 * EPSILON * sizes[0].sum(args[1], keepdims=True) / divisor
-    if name in ("Sin", "Cos"):
-        return EPSILON + np.where(sizes[0] > 1e6, sizes[0] * 2.0**-23, 0)
-    if name == "Pow":
-        return EPSILON * size * (1 + np.abs(np.log(size + 1e-45)))
-    if name == "Erf":
-        return 1e-6
-    is_complex = any(isinstance(x, np.ndarray) and kind(x) == COMPLEX for x in args)
-    if name in ("Exp", "Log", "Tanh", "Sigmoid") or is_complex and name in ("Mul", "Div", "Square", "Abs"):
-        return EPSILON * size
-    return 0
+def with_default_type(x):
+    """Keeps only those types that a program has asked for, and whose results differ by more than rounding."""
+    x = np.asarray(x)
+    x = x.astype(x.dtype.newbyteorder("="))
+    if x.dtype in (np.bool_, np.int32, np.uint32, np.uint64):
+        return x
+    return x.astype({"f": np.float64, "c": np.complex128}.get(x.dtype.kind, np.int64))
+
+
+def evaluate(name, args):
+    """Returns None if NumPy refuses the step."""
+    try:
+        return with_default_type(np.load(*args) if name in SOURCES else OPERATIONS[name](*args))
+    except REFUSALS:
+        return None

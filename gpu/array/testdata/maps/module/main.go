@@ -1,4 +1,4 @@
-// This module prints the report of package maps, or runs a kernel that fails.
+// This module prints a report of package maps, or runs a kernel that fails.
 package main
 
 import (
@@ -24,6 +24,10 @@ func unmarked(i int) int { return i }
 func main() {
 	if len(os.Args) == 1 {
 		fmt.Print(maps.Report())
+		return
+	}
+	if os.Args[1] == "wide" {
+		fmt.Print(maps.WideReport())
 		return
 	}
 	fmt.Println(array.Map(gather, array.Iota(9), []int32{1, 2, 3}))

@@ -1,0 +1,158 @@
+package array
+
+import (
+	"math"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/array/internal/own"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/kernel"
+)
+
+// AsType converts the elements. A float becomes an integer by truncation; one beyond the range counts as the nearest
+// value within it, and NaN becomes zero. An integer that does not fit wraps, as in NumPy.
+//
+// AsType(Int32) asks for 32 bits, so later arithmetic on its result wraps without a notice. Only [Array.Widen] converts
+// to a wide type from one that is not.
+func (a *Array) AsType(t DType) *Array {
+	return a.then(func() *Array { return a.from(from32Bits).as(t).from(from32Bits) })
+}
+
+// Widen is like AsType, and also converts to Uint32, Int64, Uint64 and Float64. A module that calls it needs a provider
+// that runs own kernels.
+func (a *Array) Widen(t DType) *Array {
+	return a.then(func() *Array { return a.from(from32Bits).convert(t, runKernel).from(from32Bits) })
+}
+
+// as is convert with the array's own runner.
+func (a *Array) as(t DType) *Array { return a.convert(t, a.runner()) }
+
+// runner returns nil unless a is wide.
+func (a *Array) runner() runner {
+	if a == nil || a.wide == nil {
+		return nil
+	}
+	return a.wide.run
+}
+
+// convert returns the elements in another type. The runner may be nil if neither type is wide.
+func (a *Array) convert(t DType, run runner) *Array {
+	abort.On(a.Err())
+	switch {
+	case t == a.dtype:
+		return a
+	case !t.isValid():
+		abort.Errorf("%v is not a type", t)
+	case t == Bool:
+		return a.NotEqual(0)
+	case t == Complex64:
+		return complexes(a.as(Float32).tensor(), graph().Full(0, a.shape()...))
+	case a.wide != nil:
+		return a.convertWide(t)
+	case t.isWide():
+		return a.widen(t, run)
+	case a.dtype == Bool:
+		return &Array{dtype: t, parts: a.parts, bounds: a.bounds, origin: fromConstant}
+	case a.dtype == Int32:
+		a.noticeRounding()
+		return floats(a.rounded().With(kernel.Plus, 0)) // An integer may be stored as -0.
+	}
+	a.requireReal()
+	return truncate(a.tensor())
+}
+
+// widen converts an array that is not wide to a wide type.
+func (a *Array) widen(t DType, run runner) *Array {
+	a.requireReal()
+	switch {
+	case run == nil:
+		abort.Errorf("%v needs own kernels, which a module must ask for; use Widen instead of AsType", t)
+	case a.dtype == Float32:
+		return run(own.Float32ToFloat64, a)[0].as(t)
+	case t == Uint32:
+		return run(own.LimbsToUint32, a.limbArguments()...)[0]
+	}
+	return run(own.LimbsToInt64, a.limbArguments()...)[0].as(t)
+}
+
+// limbArguments returns booleans or int32 as the two arguments that an own kernel takes for them.
+func (a *Array) limbArguments() []any {
+	switch {
+	case a.rank() == 0 && a.bounds.low == a.bounds.high:
+		return []any{a.bounds.low >> limbBits, a.bounds.low & (limbBase - 1)}
+	case a.hasLimbs():
+		return []any{floats(a.parts[0]), floats(a.parts[1])}
+	}
+	return []any{0, floats(a.tensor())}
+}
+
+// convertWide converts a wide array to another type of real numbers, by way of Int64 or Float64.
+func (a *Array) convertWide(t DType) *Array {
+	switch {
+	case a.dtype == Float64 && t == Float32:
+		return a.call(own.Float64ToFloat32, a)
+	case a.dtype == Float64 && t == Uint64:
+		return a.call(own.Float64ToUint64, a)
+	case a.dtype == Float64:
+		limits := map[DType]interval{Int32: anyInt32(), Uint32: {0, math.MaxUint32}, Int64: {math.MinInt64, math.MaxInt64}}
+		return a.call(own.Float64ToInt64, a, limits[t].low, limits[t].high).as(t)
+	case a.dtype == Uint32 && t == Int32:
+		return measuredIntegers(a.wide.words).Reshape(a.shape()...)
+	case a.dtype == Uint32:
+		return a.call(own.Uint32ToInt64, a).as(t)
+	case a.dtype == Uint64 && t.isFloat():
+		return a.call(own.Uint64ToFloat64, a).as(t)
+	case t.isFloat():
+		return a.call(own.Int64ToFloat64, a).as(t)
+	case t == Int64 || t == Uint64:
+		return a.withBitsAs(t)
+	}
+	return a.call(own.Int64ToUint32, a.withBitsAs(Int64)).as(t)
+}
+
+// fitted is like convert, except that it aborts if an integer type cannot hold an element. It waits for the device to
+// find that out.
+func (a *Array) fitted(t DType, run runner) *Array {
+	alwaysFits := a.dtype == t || a.dtype == Bool || t == Int64 && (a.dtype == Int32 || a.dtype == Uint32)
+	switch {
+	case alwaysFits || !a.isReal() || a.Size() == 0:
+	case t == Int32:
+		requireFit[int32](a)
+	case t == Uint32:
+		requireFit[uint32](a)
+	case t == Int64:
+		requireFit[int64](a)
+	case t == Uint64:
+		requireFit[uint64](a)
+	}
+	return a.convert(t, run)
+}
+
+func requireFit[T number](a *Array) {
+	extremes := Stack(0, a.Min(), a.Max())
+	converted := readAs[T](extremes, 0, 2) // This aborts for an integer, but saturates a float.
+	if !a.dtype.isFloat() {
+		return
+	}
+	for i, x := range readAs[float64](extremes, 0, 2) {
+		if float64(converted[i]) != math.Trunc(x) {
+			abort.Errorf("the element %v does not fit in %T; convert it with AsType to get the nearest", x, converted[i])
+		}
+	}
+}
+
+// float returns the elements of a real array that is not wide as float32.
+func (a *Array) float() *lazy.Tensor {
+	a.requireNarrow()
+	return a.as(Float32).tensor()
+}
+
+// atLeast converts a as an operation does that needs integers, or floats.
+func (a *Array) atLeast(t DType) *Array {
+	return a.then(func() *Array { return a.as(a.dtype.atLeast(t)) })
+}
+
+// filled returns an array of a shape that repeats a number, in the type of a.
+func (a *Array) filled(value Operand, shape ...int) *Array {
+	return toArray(value).convert(a.dtype, a.runner()).BroadcastTo(shape...).from(a.origin)
+}

@@ -1,0 +1,53 @@
+package array
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"sync"
+	"sync/atomic"
+)
+
+// A noticeKind is a way in which a result can differ from NumPy's. A program gets one notice of each kind, so that a
+// loop does not flood its log.
+type noticeKind int
+
+const (
+	wrapNotice noticeKind = iota
+	roundingNotice
+	rangeNotice
+	booleanNotice
+	oneHotNotice
+	noticeKinds
+)
+
+var noticed = sync.OnceValue(func() *[noticeKinds]atomic.Bool { return new([noticeKinds]atomic.Bool) })
+
+func hasNoticed(kind noticeKind) bool { return noticed()[kind].Load() }
+
+// notice writes a text with the program's line to standard error, if it is the first of its kind.
+func notice(kind noticeKind, text string) {
+	if !noticed()[kind].Swap(true) {
+		fmt.Fprintf(os.Stderr, "array: %v\n", locate(errors.New(text)))
+	}
+}
+
+// noticeAbout tells the user of something that Load has changed in a file's data, or left out.
+func noticeAbout(path, text string) { fmt.Fprintf(os.Stderr, "array: %s %s\n", path, text) }
+
+// noticeBooleans gives a notice for arithmetic that NumPy refuses. It is no error, because programs rely on it.
+func noticeBooleans() {
+	notice(booleanNotice, "NumPy refuses this for booleans, which count as 0 and 1 here; use Not or NotEqual for "+
+		"logic, or convert with AsType")
+}
+
+// toFloat32 rounds a number, and gives a notice if that makes it infinite or zero.
+func toFloat32(x float64) float32 {
+	y := float32(x)
+	if (y == 0 || y > math.MaxFloat32 || y < -math.MaxFloat32) && float64(y) != x && !hasNoticed(rangeNotice) {
+		notice(rangeNotice, fmt.Sprintf("%v is beyond the range of float32, and becomes %v; scale it, or use float64 "+
+			"from LoadExact or FromSliceExact", x, y))
+	}
+	return y
+}
