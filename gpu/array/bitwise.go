@@ -67,8 +67,8 @@ func (a *Array) bitwise(op own.Op, x Operand, logical binaryFunc) *Array {
 			return a.call(a.kernelFor(own.BitwiseUint32, own.BitwiseInt64, own.BitwiseUint64, nil), op, a, b)
 		}
 		host.Broadcast(a.shape(), b.shape()) // The runner would report a mismatch with the kernel's name.
-		limbs := runKernel(own.BitwiseInt32, slices.Concat([]any{op}, a.limbArguments(), b.limbArguments())...)
-		result := fromLimbs(limbs[0].tensor(), limbs[1].tensor(), bitwiseBounds(op, a.bounds, b.bounds))
+		word := runKernel(own.BitwiseInt32, slices.Concat([]any{op}, a.limbArguments(), b.limbArguments())...)[0]
+		result := word.asInt32(bitwiseBounds(op, a.bounds, b.bounds))
 		result.origin = a.origin.with(b.origin)
 		if op != own.ShiftLeft {
 			return result

@@ -97,7 +97,7 @@ func (a *Array) convertWide(t DType) *Array {
 		limits := map[DType]interval{Int32: anyInt32(), Uint32: {0, math.MaxUint32}, Int64: {math.MinInt64, math.MaxInt64}}
 		return a.call(own.Float64ToInt64, a, limits[t].low, limits[t].high).as(t)
 	case a.dtype == Uint32 && t == Int32:
-		return measuredIntegers(a.wide.words).Reshape(a.shape()...)
+		return a.asInt32(a.signedBounds())
 	case a.dtype == Uint32:
 		return a.call(own.Uint32ToInt64, a).as(t)
 	case a.dtype == Uint64 && t.isFloat():
@@ -108,6 +108,28 @@ func (a *Array) convertWide(t DType) *Array {
 		return a.withBitsAs(t)
 	}
 	return a.call(own.Int64ToUint32, a.withBitsAs(Int64)).as(t)
+}
+
+// asInt32 returns the bits of the Uint32 array a as int32 within some bounds.
+func (a *Array) asInt32(bounds interval) *Array {
+	if bounds.isExact() {
+		return fromWords(a.wide.words, bounds).Reshape(a.shape()...)
+	}
+	return fromLimbs(a.call(own.HighLimb, a).tensor(), a.call(own.LowLimb, a).tensor(), bounds)
+}
+
+// signedBounds returns bounds for asInt32. It waits for them, because most integers are small enough to need no limbs,
+// which would slow the conversion and every later operation.
+func (a *Array) signedBounds() interval {
+	if a.Size() == 0 {
+		return interval{}
+	}
+	rounded := floats(a.wide.words.Floats())
+	extremes := Stack(0, rounded.Min(), rounded.Max()).readPart(0, 0, 2)
+	if bounds := (interval{int(extremes[0]), int(extremes[1])}); bounds.magnitude() < maxExact {
+		return bounds
+	}
+	return anyInt32()
 }
 
 // fitted is like convert, except that it aborts if an integer type cannot hold an element. It waits for the device to

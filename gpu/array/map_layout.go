@@ -150,7 +150,7 @@ func (l elementLayout) decode(rows lazy.Words, shape []int) *Array {
 	case t == Complex64:
 		return floats(rows.AsFloats().Reshape(rows.Len())).fromPairs().Reshape(shape...)
 	case l.number.Size() == wordSize:
-		return measuredIntegers(rows).Reshape(shape...).from(from32Bits)
+		return wideArray(Uint32, rows, shape, runKernel).as(Int32).from(from32Bits)
 	}
 	size := int(l.number.Size())
 	bytes := rows.Bytes().Reshape(rows.Shape()[0], rows.Shape()[1]*wordSize).Range(1, 0, l.size())
@@ -166,18 +166,4 @@ func (l elementLayout) decode(rows lazy.Words, shape []int) *Array {
 		numbers = numbers.Scale(byteBase).Add(unsigned(bytes.Range(1, 0, 1), byteBase))
 	}
 	return integers(numbers, integerRange(l.number)).Reshape(shape...)
-}
-
-// measuredIntegers returns the array of some int32. It waits for their range, because most are small enough to need no
-// limbs, which would slow this conversion and every later operation.
-func measuredIntegers(w lazy.Words) *Array {
-	if w.Len() == 0 {
-		return integers(w.AsFloats(), interval{})
-	}
-	rounded := floats(w.Floats())
-	extremes := Stack(0, rounded.Min(), rounded.Max()).readPart(0, 0, 2)
-	if bounds := (interval{int(extremes[0]), int(extremes[1])}); bounds.magnitude() < maxExact {
-		return integers(rounded.tensor(), bounds)
-	}
-	return fromWords(w, anyInt32())
 }

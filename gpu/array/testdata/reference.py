@@ -2,6 +2,7 @@
 
 The operands are int64, float64 and complex128, unless the program has asked for another integer type.
 """
+import itertools
 import math
 
 import numpy as np
@@ -95,7 +96,7 @@ def weighted_bincount(a, weights, n):
 def weighted_histogram(a, weights, edges):
     """np.histogram subtracts running sums of the weights, so a large weight would spoil the other bins."""
     np.histogram(a, edges, weights=weights * 1.0)
-    is_inside = [(a >= low) & (a < high) for low, high in zip(edges, edges[1:])]
+    is_inside = [(a >= low) & (a < high) for low, high in itertools.pairwise(edges)]
     if is_inside:
         is_inside[-1] |= a == edges[-1]
     return np.array([weights[mask].sum(dtype=np.result_type(float, weights)) for mask in is_inside])

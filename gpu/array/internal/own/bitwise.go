@@ -15,12 +15,11 @@ func bitwise[T integer](op Op, a, b T) T {
 	return a >> uint64(b)
 }
 
-// BitwiseInt32 takes and returns limbs, so that an array of int32 needs no conversion.
+// BitwiseInt32 takes limbs, so that an array of int32 needs no conversion. It returns the bits of the result.
 //
 //idlemesh:kernel
-func BitwiseInt32(op Op, aHigh, aLow, bHigh, bLow float32) (high, low float32) {
-	result := bitwise(op, joinLimbs(aHigh, aLow), joinLimbs(bHigh, bLow))
-	return float32(result >> limbBits), float32(result & (1<<limbBits - 1))
+func BitwiseInt32(op Op, aHigh, aLow, bHigh, bLow float32) uint32 {
+	return uint32(bitwise(op, joinLimbs(aHigh, aLow), joinLimbs(bHigh, bLow)))
 }
 
 //idlemesh:kernel

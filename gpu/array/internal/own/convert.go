@@ -8,6 +8,14 @@ const limbBits = 16
 // joinLimbs also takes a whole int32 as the low limb, beside a high one of zero.
 func joinLimbs(high, low float32) int32 { return int32(high)<<limbBits + int32(low) }
 
+// HighLimb takes the bits of an int32. One kernel for both limbs would be slower, because its results need copies.
+//
+//idlemesh:kernel
+func HighLimb(x uint32) float32 { return float32(int32(x) >> limbBits) }
+
+//idlemesh:kernel
+func LowLimb(x uint32) float32 { return float32(int32(x) & (1<<limbBits - 1)) }
+
 //idlemesh:kernel
 func LimbsToUint32(high, low float32) uint32 { return uint32(joinLimbs(high, low)) }
 
