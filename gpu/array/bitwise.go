@@ -84,8 +84,10 @@ func (a *Array) bitwise(op own.Op, x Operand, logical binaryFunc) *Array {
 func bitwiseBounds(op own.Op, a, b interval) interval {
 	const width = 32
 	switch {
+	case op == own.ShiftLeft && b.high >= width:
+		return anyInt32()
 	case op == own.ShiftLeft:
-		return a.times(interval{0, 1 << min(max(b.high, 0), width)})
+		return a.times(interval{0, 1 << max(b.high, 0)})
 	case op == own.ShiftRight:
 		least := min(max(b.low, 0), width)
 		return interval{min(a.low>>least, 0), max(a.high>>least, 0)}

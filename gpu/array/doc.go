@@ -4,18 +4,22 @@
 //	centred := x.Sub(x.Mean(0))
 //	err = centred.T().MatMul(centred).Save("/out/scatter.npy")
 //
-// Broadcasting, indexing, negative axes, empty arrays and NaN follow NumPy. These things differ:
+// An operation gives what NumPy gives on its default types, within the rounding of float32, or it says that it does
+// not: with an error, or with a notice on standard error. Broadcasting, indexing, negative axes, empty arrays and NaN
+// follow NumPy. These things differ:
 //
 //   - Arrays are immutable. [Array.With] returns the array that an assignment would leave.
-//   - The types are bool, int32, float32 and complex64. Where NumPy would give 64 bits, the result has 32. Wider
-//     types are only stored, for [Map], which runs a Go function on the device once for each element.
+//   - The usual types are bool, int32, float32 and complex64. An integer result that needs more than 32 bits is an
+//     error if it comes from a 64-bit file. Otherwise it wraps, with one notice unless the program has asked for int32.
+//   - The wide types uint32, int64, uint64 and float64 come only on request, from [Array.Widen], [LoadExact],
+//     [FromSliceExact] and [Map]. Like bit operations, they need a provider that runs own kernels.
 //   - An operation that fails returns a failed array, and so does every operation on that. The first [Error] comes out
 //     of whatever reads the result: [Array.Save], [Array.Item], [Array.Float32s] or [Eval].
 //
 // Operations are deferred. The package fuses them, sends them in batches, and reuses the memory of arrays that the
-// program can no longer reach. It waits for the device only if the program reads elements or selects with a mask,
-// and to check positions or integer sums whose range it cannot deduce. Results have the same bits on every exact
-// device.
+// program can no longer reach. It waits for the device only if the program reads elements, selects with a mask or
+// runs an own kernel, and to check positions or integers whose range it cannot deduce. Results have the same bits on
+// every exact device.
 //
 // Outside the sandbox the device is the CPU, so "go test" and debuggers work. Arrays are safe for concurrent use.
 package array

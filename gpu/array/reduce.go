@@ -76,6 +76,13 @@ func (a *Array) All(axes ...int) *Array { return a.Not().Any(axes...).Not() }
 
 // Mean returns the average along the given axes, or along all.
 func (a *Array) Mean(axes ...int) *Array {
+	if a.Err() == nil && a.hasLimbs() {
+		return try(func() *Array {
+			a.noticeRounding()
+			pivot, deviations := a.centred(axes)
+			return deviations.Mean(axes...).Add(pivot)
+		})
+	}
 	total := a.atLeast(Float32).Sum(axes...)
 	return total.Div(a.Size() / max(total.Size(), 1))
 }
@@ -83,17 +90,28 @@ func (a *Array) Mean(axes ...int) *Array {
 // Var returns the variance along the given axes, or along all. As in NumPy, it divides by the number of elements.
 func (a *Array) Var(axes ...int) *Array {
 	return a.then(func() *Array {
-		kept := a.Shape()
-		for _, axis := range a.reducedAxes(axes) {
-			kept[axis] = 1
-		}
 		x := a
-		if a.dtype == Int32 { // Rounding Unix times would lose their spread, so an integer near their mean goes first.
-			pivot := truncate(floats(a.rounded()).Mean(axes...).Reshape(kept...).tensor())
-			x = floats(difference(a, pivot))
+		if a.dtype == Int32 {
+			_, x = a.centred(axes)
 		}
-		return x.Sub(x.Mean(axes...).Reshape(kept...)).squaredNorm().Mean(axes...)
+		return x.Sub(x.Mean(axes...).Reshape(a.keptShape(axes)...)).squaredNorm().Mean(axes...)
 	})
+}
+
+// centred returns integers near the means of the integers a, and the deviations from them, both as floats. It subtracts
+// before it rounds, because rounding large integers such as Unix times would lose their spread.
+func (a *Array) centred(axes []int) (pivot, deviations *Array) {
+	whole := truncate(floats(a.rounded()).Mean(axes...).tensor())
+	return floats(whole.tensor()), floats(difference(a, whole.Reshape(a.keptShape(axes)...)))
+}
+
+// keptShape returns the shape of a reduction that keeps its axes with length 1.
+func (a *Array) keptShape(axes []int) []int {
+	kept := a.Shape()
+	for _, axis := range a.reducedAxes(axes) {
+		kept[axis] = 1
+	}
+	return kept
 }
 
 // Std returns the square root of Var.

@@ -95,6 +95,7 @@ func TestNotices(t *testing.T) {
 func TestResultsThatRoundingWouldSpoil(t *testing.T) {
 	times := vector(1, 3, 5, 7).Add(1_700_000_000)
 	checkExamples(t, []example{
+		{array.Arange(100_001).Add(1_700_000_000).Mean().AsType(array.Int32), "int32 1700050048"},
 		{times.Var(), "float32 5"},
 		{times.Greater(1_700_000_003.5), "bool [false false true true]"},
 		{times.Equal(times.AsType(array.Float32)), "bool [false false false false]"},
@@ -104,6 +105,7 @@ func TestResultsThatRoundingWouldSpoil(t *testing.T) {
 		{vector(1.0).FloorDiv(0.1), "float32 [9]"},
 		{vector(8, 0x1p-100, 0x1p100).Log2(), "float32 [3 -100 100]"},
 		{vector(1000, 1e-20, 1e9).Log10(), "float32 [3 -20 9]"},
+		{load(t, npyFile("<i8", "False", "()", []int64{math.MinInt32})).FloorDiv(-1), "does not fit in int32"},
 		{times.With(3e9, 0), "3e+09 does not fit in int32"},
 		{times.With(math.NaN(), 0), "NaN does not fit in int32"},
 	})

@@ -79,6 +79,7 @@ func TestBitOperations(t *testing.T) {
 		{x.BitNot(), "int32 [-13 0 2147483647]"},
 		{x.ShiftRight(vector(2, 40, 16)), "int32 [3 -1 -32768]"},
 		{x.ShiftLeft(1), "int32 [24 -2 0]"},
+		{x.Minimum(0).ShiftLeft(vector[int32](40, 25, 1)), "int32 [0 -33554432 0]"},
 		{x.Widen(array.Uint32).ShiftRight(31), "uint32 [0 1 1]"},
 		{x.Less(0).BitXor(true), "bool [true false false]"},
 		{x.BitAnd(0.5), "takes integers or booleans, not float32"},
