@@ -2,7 +2,6 @@ package array
 
 import (
 	"reflect"
-	"slices"
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/array/internal/own"
@@ -137,95 +136,3 @@ func combineWide(op own.Op, a, b *Array) *Array {
 
 // withBitsAs returns the memory of the wide array a as another type of the same width.
 func (a *Array) withBitsAs(t DType) *Array { return wideArray(t, a.wide.words, a.shape(), a.wide.run) }
-
-// bits returns the wide array a as unsigned integers, for a kernel that only moves elements.
-func (a *Array) bits() *Array {
-	if a.dtype == Uint32 {
-		return a
-	}
-	return a.withBitsAs(Uint64)
-}
-
-// selectWide is Where for two wide arrays of one type.
-func selectWide(mask, yes, no *Array) *Array {
-	kernel := yes.kernelFor(own.Select32, own.Select64, own.Select64, own.Select64)
-	return yes.call(kernel, mask.as(Float32), yes.bits(), no.bits()).withBitsAs(yes.dtype)
-}
-
-// gather returns the elements at some row-major positions of the wide array a, which another one may continue.
-func (a *Array) gather(positions any, continuation *Array) *Array {
-	if continuation == nil {
-		continuation = wideArray(a.dtype, graph().Empty(0).AsWords(), []int{0}, a.wide.run)
-	}
-	kernel := a.kernelFor(own.Gather32, own.Gather64, own.Gather64, own.Gather64)
-	return a.wide.run(kernel, positions, a.bits(), continuation.bits())[0].withBitsAs(a.dtype)
-}
-
-// rearrange is each for a wide array. Its memory can have no views, so f moves the positions of the elements instead.
-func (a *Array) rearrange(f func(*lazy.Tensor) *lazy.Tensor) *Array {
-	positions := Arange(a.Size()).Reshape(a.shape()...)
-	moved := positions.each(f)
-	if moved.tensor() == positions.tensor() {
-		return a
-	}
-	return a.gather(moved, nil)
-}
-
-// mergeWide is merge for wide arrays of one type.
-func mergeWide(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays []*Array) *Array {
-	var positions []*Array
-	start := 0
-	for _, a := range arrays {
-		count([]int{start + a.Size()})
-		positions = append(positions, Arange(a.Size()).Add(start).Reshape(a.shape()...))
-		start += a.Size()
-	}
-	first, second := joinHalves(arrays)
-	return first.gather(merge(f, positions...), second)
-}
-
-// joinHalves returns at most two arrays that have all elements of some wide arrays in order.
-func joinHalves(arrays []*Array) (first, second *Array) {
-	if len(arrays) == 1 {
-		return arrays[0], nil
-	}
-	var halves []*Array
-	for half := range slices.Chunk(arrays, ceilDiv(len(arrays), 2)) {
-		joined, rest := joinHalves(half)
-		if rest != nil {
-			joined = joined.gather(Iota(joined.Size()+rest.Size()), rest)
-		}
-		halves = append(halves, joined)
-	}
-	return halves[0], halves[1]
-}
-
-// fold combines each block of own.BlockLen terms along an axis of the wide array a. A running fold instead keeps the
-// result after each term, and takes an axis no longer than a block.
-func (a *Array) fold(op own.Op, axis int, isRunning bool) *Array {
-	shape := a.shape()
-	n, inner := shape[axis], count(shape[axis+1:])
-	if !isRunning {
-		shape = replaced(shape, axis, ceilDiv(n, own.BlockLen))
-	}
-	kernel := a.kernelFor(own.FoldUint32, own.FoldInt64, own.FoldUint64, own.FoldFloat64)
-	return a.wide.run(kernel, Iota(shape...), a, op, n, inner, isRunning)[0]
-}
-
-// matMulWide multiplies the matrices in the last two axes of two wide arrays of one type.
-func matMulWide(a, b *Array) *Array {
-	rows, depth, columns := a.Dim(-2), a.Dim(-1), b.Dim(-1)
-	switch {
-	case rows == 1 || columns == 1: // A kernel would have too few items, and these products take little memory.
-		return a.ExpandDims(-1).Mul(b.ExpandDims(-3)).Sum(-2).as(a.dtype)
-	case depth > own.DotLen:
-		half := depth / 2
-		first := matMulWide(a.Slice(-1, 0, half), b.Slice(-2, 0, half))
-		return first.Add(matMulWide(a.Slice(-1, half, End), b.Slice(-2, half, End)))
-	}
-	batch := host.Broadcast(a.shape()[:a.rank()-2], b.shape()[:b.rank()-2])
-	shape := func(rows, columns int) []int { return slices.Concat(batch, []int{rows, columns}) }
-	left, right := a.BroadcastTo(shape(rows, depth)...), b.BroadcastTo(shape(depth, columns)...)
-	kernel := a.kernelFor(own.DotUint32, own.DotInt64, own.DotUint64, own.DotFloat64)
-	return a.wide.run(kernel, Iota(shape(rows, columns)...), left, right, rows, depth, columns)[0]
-}
