@@ -133,8 +133,8 @@ func (o *call) runToken(m, n int) error {
 	case kernel.SwiGLU:
 		o.forSpans(m*n, 20, (*call).swiglu)
 	case kernel.GetRows:
-		if n == 1 && o.c.A.Type == kernel.F32 {
-			o.forSpans(m, 4, (*call).getElements)
+		if n <= maxShortRow && o.c.A.Type == kernel.F32 {
+			o.forSpans(m, 4*n, (*call).getShortRows)
 		} else {
 			o.forRows(m, n, (*call).getRows)
 		}

@@ -260,6 +260,10 @@ func (o *call) swigluBack(lo, hi int) {
 func (o *call) getRowsBack(lo, hi int) {
 	n := int(o.c.N)
 	a, dst := floats(o.a), floats(o.dst)
+	if n == 1 {
+		addElements(dst[:o.c.K], a, ints(o.b)[:o.c.M])
+		return
+	}
 	for i, id := range ints(o.b)[:o.c.M] {
 		if id < 0 || uint32(id) >= o.c.K {
 			continue
@@ -267,6 +271,16 @@ func (o *call) getRowsBack(lo, hi int) {
 		to := dst[int(id)*n:][:n]
 		for j := lo; j < hi; j++ {
 			to[j] = canon(to[j] + a[i*n+j])
+		}
+	}
+}
+
+// addElements is getRowsBack for a table with one column, as in a histogram or a sparse matrix's product.
+func addElements(table, terms []float32, ids []int32) {
+	terms = terms[:len(ids)]
+	for i, id := range ids {
+		if uint(id) < uint(len(table)) {
+			table[id] = canon(table[id] + terms[i])
 		}
 	}
 }
