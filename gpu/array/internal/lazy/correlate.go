@@ -50,7 +50,7 @@ func (t *Tensor) Correlate(filters *Tensor) *Tensor {
 		return m.Conv2D(c, shape, in[0], in[1], nil)
 	}
 	work := array.Count(shape) * (1 + 2*depth/flopPerElement)
-	return t.graph.add(&node{shape: shape, compute: compute}, work, t, filters)
+	return t.graph.computeHeavy(shape, work, compute, t, filters)
 }
 
 // longestAxis returns the longest axis from the given one on.

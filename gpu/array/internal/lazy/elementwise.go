@@ -1,62 +1,95 @@
 package lazy
 
 import (
+	"encoding/binary"
+	"math"
 	"slices"
 
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/kernel"
 )
 
-// An operation is one instruction of the expression kernel.
+// An operation is a piece of a program of the expression kernel. It replaces its inputs on the stack by its result.
 type operation struct {
-	code     kernel.Opcode
-	function kernel.Function
-	constant float32
+	code  kernel.Expr
+	stack int // the most values that it holds at a time
+	flop  int // for each element
 }
 
-// encode returns the program that applies the operation to the results of other programs.
-func (op operation) encode(args []kernel.Expr) kernel.Expr {
-	switch op.code {
-	case kernel.OpConstant:
-		return kernel.Constant(op.constant)
-	case kernel.OpUnary:
-		return args[0].Apply(op.function)
-	case kernel.OpBinary:
-		return args[0].Combine(op.function, args[1])
+// newInstructions returns the operation of each opcode that is a whole instruction.
+func newInstructions() []operation {
+	all := make([]operation, 1<<7)
+	for opcode := range all {
+		op := operation{code: kernel.Expr(rune(opcode)), stack: 2, flop: 1}
+		switch {
+		case byte(opcode) == kernel.OpSelect:
+			op.stack = 3
+		case byte(opcode) < kernel.OpBinary:
+			op.stack, op.flop = 1, kernel.ExpFLOP
+		}
+		all[opcode] = op
 	}
-	return args[0].Select(args[1], args[2])
+	return all
+}
+
+// number returns the value of a constant.
+func (op *operation) number() float32 {
+	return math.Float32frombits(binary.LittleEndian.Uint32([]byte(op.code[1:])))
 }
 
 // Full returns a tensor that repeats one number. It takes no memory, because the number goes into its readers'
 // commands.
 func (g *Graph) Full(x float32, shape ...int) *Tensor {
-	array.Count(shape)
-	return &Tensor{g, &node{shape: shape, op: operation{code: kernel.OpConstant, constant: x}}}
+	return g.repeat(&operation{code: kernel.Constant(x)}, shape)
 }
 
-func (n *node) isConstant() bool { return n.op.code == kernel.OpConstant }
+func (g *Graph) repeat(op *operation, shape []int) *Tensor {
+	t := g.newTensor(constant, shape)
+	t.op = op
+	t.node = &node{recipe: t.recipe, term: term{bytes: len(op.code), stack: 1}}
+	return t
+}
 
-func (g *Graph) elementwise(op operation, inputs ...*Tensor) *Tensor {
-	shape := inputs[0].Shape()
-	for _, t := range inputs[1:] {
-		if len(t.Shape()) > 0 && !slices.Equal(t.Shape(), shape) {
-			shape = array.Broadcast(shape, t.Shape())
+func (t *Tensor) isConstant() bool { return t.kind == constant }
+
+func (g *Graph) elementwise(op *operation, inputs ...*Tensor) *Tensor {
+	t := &Tensor{graph: g, recipe: recipe{kind: elementwise, op: op, shape: inputs[0].shape, len: inputs[0].len}}
+	for _, input := range inputs[1:] {
+		switch {
+		case len(input.shape) == 0 || slices.Equal(input.shape, t.shape):
+		case len(t.shape) == 0:
+			t.shape, t.len = input.shape, input.len
+		default:
+			t.shape = array.Broadcast(t.shape, input.shape)
+			t.len = array.Count(t.shape)
 		}
 	}
-	return g.add(&node{shape: shape, op: op}, array.Count(shape), inputs...)
+	return g.add(t, t.len, inputs)
 }
 
 // Apply returns f(t) for a unary function of the expression kernel.
 func (t *Tensor) Apply(f kernel.Function) *Tensor {
-	return t.graph.elementwise(operation{code: kernel.OpUnary, function: f}, t)
+	return t.graph.elementwise(&t.graph.instructions[kernel.OpUnary+byte(f)], t)
 }
 
 // Combine returns f(t, u) for a binary function of the expression kernel, with broadcasting.
 func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor {
-	if f == kernel.Times && t == u { // With a single reader, t can still be fused.
-		return t.Apply(kernel.Square)
+	if t == u { // With a single reader, t can still be fused.
+		return t.graph.elementwise(&operation{top.Combine(f, top), 2, 1}, t)
 	}
-	return t.graph.elementwise(operation{code: kernel.OpBinary, function: f}, t, u)
+	return t.graph.elementwise(&t.graph.instructions[kernel.OpBinary+byte(f)], t, u)
+}
+
+// In the code of an operation, top stands for its only input, and again for a copy of it on top of that.
+const (
+	top   kernel.Expr = ""
+	again             = kernel.Expr(rune(kernel.OpDup))
+)
+
+// Remainder returns t - floor(t·inverse)·divisor. As one operation it reads t once, so t can still be fused.
+func (t *Tensor) Remainder(divisor, inverse float32) *Tensor {
+	multiple := again.Mul(kernel.Constant(inverse)).Apply(kernel.Floor).Mul(kernel.Constant(divisor))
+	return t.graph.elementwise(&operation{top.Sub(multiple), 3, 3 + kernel.ExpFLOP}, t)
 }
 
 // With is like Combine with a number.
@@ -64,7 +97,7 @@ func (t *Tensor) With(f kernel.Function, x float32) *Tensor { return t.Combine(f
 
 // Select returns no where t is zero, and yes elsewhere.
 func (t *Tensor) Select(yes, no *Tensor) *Tensor {
-	return t.graph.elementwise(operation{code: kernel.OpSelect}, t, yes, no)
+	return t.graph.elementwise(&t.graph.instructions[kernel.OpSelect], t, yes, no)
 }
 
 // Add returns t + u.

@@ -3,155 +3,215 @@ package lazy
 import (
 	"cmp"
 	"slices"
+	"unsafe"
 
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/kernel"
 )
 
+// An elementwise node whose only reader can continue its program gets no command of its own. It stays without a value,
+// and so forms a tree with the inputs that did the same. The tree's leaves are constants and nodes with values.
+
 const (
-	maxOperands   = 3 // of the expression kernel
-	constantBytes = 5 // of the instruction that pushes a number
+	maxOperands = 3 // of the expression kernel
+	wordBytes   = 4
 )
 
-// A term is a tree of elementwise operations for which no command has been issued yet. Its leaves are constants and
-// values, and each leaf holds a reference to its value.
+// A term is what the tree below a node needs of the expression kernel.
 type term struct {
-	value *machine.Value
-	op    operation
-	args  []*term
-
-	// The remaining fields are what the whole tree needs of the kernel.
-	operands           []*machine.Value
+	operands           [maxOperands]*node // the distinct leaves that have values
+	count              int                // of those, which may exceed maxOperands
 	bytes, stack, flop int
 }
 
-func (g *Graph) leaf(v *machine.Value) *term {
-	g.machine.Retain(v)
-	return &term{value: v, operands: []*machine.Value{v}, bytes: 1, stack: 1}
+func (t *term) addOperand(n *node) {
+	if t.index(n) >= 0 {
+		return
+	}
+	if t.count < maxOperands {
+		t.operands[t.count] = n
+	}
+	t.count++
 }
 
-func newTerm(op operation, args []*term) *term {
-	t := &term{op: op, args: args, bytes: 1, stack: 1, flop: 1}
-	switch op.code {
-	case kernel.OpConstant:
-		t.bytes = constantBytes
-	case kernel.OpUnary:
-		t.flop = kernel.ExpFLOP
-	}
-	for i, arg := range args {
-		t.bytes += arg.bytes
-		t.flop += arg.flop
-		t.stack = max(t.stack, i+arg.stack)
-		for _, v := range arg.operands {
-			if !slices.Contains(t.operands, v) {
-				t.operands = append(t.operands, v)
-			}
+// index returns the position of an operand, or -1.
+func (t *term) index(n *node) int {
+	for i := range min(t.count, maxOperands) {
+		if t.operands[i] == n {
+			return i
 		}
 	}
-	return t
+	return -1
 }
 
-// fits reports whether one command can compute so many elements of the term.
-func (t *term) fits(count int) bool {
-	return len(t.operands) <= maxOperands && t.bytes <= kernel.MaxProgram && t.stack <= kernel.MaxStack &&
-		t.flop*count <= kernel.MaxFLOP
-}
-
-// fuse gives an elementwise node a term if its only reader can continue that, and otherwise a value.
-func (g *Graph) fuse(n *node) {
-	args := make([]*term, len(n.inputs))
+// measure sets the term of n, and reports whether one command can compute it.
+func (n *node) measure() bool {
+	t := &n.term
+	t.count = 0
+	t.bytes = len(n.op.code)
+	t.stack = n.op.stack
+	t.flop = n.op.flop
 	for i, input := range n.inputs {
-		switch {
-		case input.isConstant():
-			args[i] = newTerm(input.op, nil)
-		case input.term != nil:
-			args[i] = input.term
-		default:
-			args[i] = g.leaf(input.value)
+		if input.value != nil {
+			t.bytes++
+			t.addOperand(input)
+			continue
 		}
-		g.finishReading(input)
+		below := &input.term
+		t.bytes += below.bytes
+		t.stack = max(t.stack, i+below.stack)
+		t.flop += below.flop
+		for _, operand := range below.operands[:below.count] {
+			t.addOperand(operand)
+		}
 	}
-	count := array.Count(n.shape)
-	t := newTerm(n.op, args)
-	for !t.fits(count) {
-		largest := slices.Index(args, slices.MaxFunc(args, compareSizes))
-		args[largest] = g.toLeaf(args[largest])
-		t = newTerm(n.op, args)
+	return t.count <= maxOperands && t.bytes <= kernel.MaxProgram && t.stack <= kernel.MaxStack &&
+		t.flop*n.len <= kernel.MaxFLOP
+}
+
+// fuse gives an elementwise node a value, unless its reader can continue its program.
+func (g *Graph) fuse(n *node) {
+	for !n.measure() {
+		g.materialise(slices.MaxFunc(n.inputs, compareSavings))
 	}
 	switch {
-	case t.isStrided(count):
-		n.value = g.combineStrided(t).Expand(n.shape)
-	case n.isFusable():
-		n.term = t
-	default:
-		n.value = g.express(t).Expand(n.shape)
+	case n.isStrided():
+		g.setValue(n, g.combineStrided(n))
+	case !n.unreachable || n.readers > 1 || !n.fitsReader:
+		g.setValue(n, g.express(n))
 	}
-	g.machine.Retain(n.value)
 }
 
-// compareSizes orders terms by what their replacement with a leaf would save. It puts the leaves first.
-func compareSizes(a, b *term) int {
-	return cmp.Or(min(len(a.args), 1)-min(len(b.args), 1), len(a.operands)-len(b.operands), a.bytes-b.bytes)
-}
-
-// isFusable reports whether only one elementwise node reads n, and reads each element once.
-func (n *node) isFusable() bool {
-	return n.unreachable && n.readers == 1 && n.reader.compute == nil &&
-		array.Count(n.reader.shape) == array.Count(n.shape)
-}
-
-func (g *Graph) toLeaf(t *term) *term {
-	if t.value != nil {
-		return t
+// compareSavings orders nodes by what their reader's program would save if they had a value.
+func compareSavings(a, b *node) int {
+	switch {
+	case !a.isFused():
+		return -1
+	case !b.isFused():
+		return 1
 	}
-	defer g.machine.Collect(g.machine.Mark())
-	return g.leaf(g.express(t))
+	return cmp.Or(a.term.count-b.term.count, a.term.bytes-b.term.bytes)
 }
 
-// express issues the command for a term. The result overwrites an operand that has no other use.
-func (g *Graph) express(t *term) *machine.Value {
-	program := g.consume(t, t.operands)
-	return inLayout(t.operands, func(operands []*machine.Value) *machine.Value {
+// isFused reports whether n is waiting to be computed by its reader's command.
+func (n *node) isFused() bool { return n.kind == elementwise && n.value == nil }
+
+func (g *Graph) materialise(n *node) {
+	mark := g.machine.Mark()
+	g.setValue(n, g.express(n))
+	g.machine.Collect(mark)
+}
+
+// express issues the command for the tree below n. The result overwrites an operand that has no other use.
+func (g *Graph) express(n *node) *machine.Value {
+	if n.term.count > 0 && n.hasDenseOperands() {
+		c, cost := g.denseCommand(n)
+		out := g.denseResult(n)
+		c.Dst = g.machine.Address(out)
+		g.machine.Queue(&c, cost)
+		return out
+	}
+	var buffer [kernel.MaxProgram]byte
+	program := kernel.Expr(g.consume(buffer[:0], n, &n.term))
+	operands := make([]*machine.Value, n.term.count)
+	for i := range operands {
+		operands[i] = n.term.operands[i].value
+	}
+	return inLayout(operands, func(operands []*machine.Value) *machine.Value {
 		for i, v := range operands {
 			operands[i] = v.Compact().Donate()
 		}
 		return g.machine.Express(program, operands...)
-	})
+	}).Expand(n.shape)
 }
 
-// consume returns the program of a term, and drops the references of its leaves.
-func (g *Graph) consume(t *term, operands []*machine.Value) kernel.Expr {
-	if t.value != nil {
-		g.machine.Release(t.value)
-		return machine.Arg(slices.Index(operands, t.value))
+// hasDenseOperands reports whether n needs no layout, because each operand is a single number or has all its elements
+// in row-major order.
+func (n *node) hasDenseOperands() bool {
+	isSpread := n.term.count > 0 && n.len > 1 // A number is computed only once, and then broadcast.
+	for _, operand := range n.term.operands[:n.term.count] {
+		if !operand.isDense || operand.len != n.len && operand.len != 1 {
+			return false
+		}
+		isSpread = isSpread && operand.len == 1
 	}
-	var args [3]kernel.Expr
-	for i, arg := range t.args {
-		args[i] = g.consume(arg, operands)
-	}
-	return t.op.encode(args[:])
+	return !isSpread
 }
 
-// isStrided reports whether the binary kernel suits a term better, because it reads a large slice in place. The
+// denseCommand returns the command for a tree that has dense operands, without its destination.
+func (g *Graph) denseCommand(n *node) (kernel.Command, kernel.Cost) {
+	const alongL = 3
+	c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, L: uint32(n.len)}
+	t := &n.term
+	program := (*[kernel.MaxProgram]byte)(unsafe.Pointer(&c.Params)) // Every supported platform is little-endian.
+	g.consume(program[:0], n, t)
+	for i, operand := range t.operands[:t.count] {
+		*[...]*kernel.Operand{&c.A, &c.B, &c.C}[i] = g.machine.Address(operand.value)
+		if operand.len < n.len {
+			c.Flags |= kernel.Broadcast(i, alongL)
+		}
+	}
+	return c, kernel.Cost{FLOP: uint64(t.flop * n.len), Bytes: uint64(wordBytes * (t.count + 1) * n.len)}
+}
+
+// denseResult returns the destination for the denseCommand of n.
+func (g *Graph) denseResult(n *node) *machine.Value {
+	operands := n.term.operands[:n.term.count]
+	for _, operand := range operands {
+		v := operand.value
+		isShared := func(other *node) bool { return other != operand && other.value.SharesMemory(v) }
+		if operand.len != n.len || slices.ContainsFunc(operands, isShared) || !g.machine.Reclaim(v, n.len) {
+			continue
+		}
+		if len(operand.shape) == len(n.shape) {
+			return v
+		}
+		return v.Window(0, n.shape)
+	}
+	return g.machine.Empty(array.Float32, n.shape...)
+}
+
+// consume appends the program of a part of a tree, and finishes reading its leaves.
+func (g *Graph) consume(program []byte, n *node, whole *term) []byte {
+	for _, input := range n.inputs {
+		if input.value == nil {
+			program = g.consume(program, input, whole)
+			continue
+		}
+		program = append(program, kernel.OpLoad+byte(kernel.MaxPlanes*whole.index(input)))
+		g.finishReading(input)
+	}
+	return append(program, n.op.code...)
+}
+
+// isStrided reports whether the binary kernel suits a node better, because it reads a large slice in place. The
 // expression kernel would need a copy of that slice.
-func (t *term) isStrided(count int) bool {
-	if t.op.code != kernel.OpBinary || t.op.function >= kernel.Equal {
+func (n *node) isStrided() bool {
+	if len(n.inputs) != 2 || n.op.code[0] >= kernel.OpBinary+byte(kernel.Equal) {
 		return false
 	}
-	isSlice := func(arg *term) bool {
-		v := arg.value
-		return v != nil && !v.IsDense() && v.Compact().Len() == count && !v.Transpose(v.Layout()...).IsDense()
-	}
-	isConstant := func(arg *term) bool { return len(arg.operands) == 0 }
-	return slices.ContainsFunc(t.args, isSlice) && !slices.ContainsFunc(t.args, isConstant)
+	a, b := n.inputs[0], n.inputs[1]
+	return (a.isSliceOf(n.len) || b.isSliceOf(n.len)) && a.readsMemory() && b.readsMemory()
 }
 
-func (g *Graph) combineStrided(t *term) *machine.Value {
-	a, b := g.toLeaf(t.args[0]).value, g.toLeaf(t.args[1]).value
-	g.machine.Release(a)
-	g.machine.Release(b)
-	return inLayout([]*machine.Value{a, b}, func(operands []*machine.Value) *machine.Value {
-		return g.machine.Binary(t.op.function, operands[0], operands[1])
-	})
+// isSliceOf reports whether the value of n has count distinct elements with gaps between them.
+func (n *node) isSliceOf(count int) bool {
+	v := n.value
+	return v != nil && !n.isDense && v.Compact().Len() == count && !v.Transpose(v.Layout()...).IsDense()
+}
+
+func (n *node) readsMemory() bool { return n.value != nil || n.term.count > 0 }
+
+func (g *Graph) combineStrided(n *node) *machine.Value {
+	for _, input := range n.inputs {
+		if input.isFused() {
+			g.materialise(input)
+		}
+	}
+	f := kernel.Function(n.op.code[0] - kernel.OpBinary)
+	operands := []*machine.Value{g.take(n.inputs[0]), g.take(n.inputs[1])}
+	return inLayout(operands, func(operands []*machine.Value) *machine.Value {
+		return g.machine.Binary(f, operands[0], operands[1])
+	}).Expand(n.shape)
 }

@@ -9,9 +9,8 @@
 package lazy
 
 import (
-	"runtime"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"weak"
 
 	"idlemesh/gpu/internal/runner/abort"
@@ -22,12 +21,8 @@ import (
 const (
 	// The graph runs once it has so many nodes, or so many elements to compute. The second limit is about a second on a
 	// CPU, which keeps a module's progress reports close to the truth.
-	maxPendingNodes = 1024
+	maxPendingNodes = 2048
 	maxPendingLen   = 1 << 31
-	// maxUncollectedLen is the number of new elements from which a garbage collection saves more than it costs.
-	maxUncollectedLen = 1 << 20
-	// nodeLen is the least that a node counts towards that limit, so that small tensors are collected too.
-	nodeLen = maxUncollectedLen / maxPendingNodes
 )
 
 // A Graph holds the tensors of one device.
@@ -37,35 +32,67 @@ type Graph struct {
 	err     error // the first failure of the device, after which no tensor is valid
 	current []int // the shape of the result that is being allocated
 
-	pending  []*node // in the order of their creation, so that a node follows its inputs
-	resident []*node // computed, and reachable at the last collection
+	instructions []operation // by opcode, so that most elementwise operations need no allocation
+
+	pending  []*node          // in the order of their creation, so that a node follows its inputs
+	resident []*node          // computed, and reachable at the last collection
+	spare    []*node          // zeroed, for reuse
+	operands []*machine.Value // is reused for the inputs of each computeFunc
 
 	pendingLen     int
 	uncollectedLen int
 	uploadedLen    int // since the last run
 }
 
-// A Tensor is the program's handle of an immutable tensor. The graph refers to it only weakly.
+// A Tensor is the program's handle of an immutable tensor.
 type Tensor struct {
 	graph *Graph
-	node  *node
+	recipe
+	// These fields are guarded by the graph's lock.
+	node    *node     // is nil if the result was taken for a temporary, and has to be computed again
+	inputs  []*Tensor // are kept only as long as that may be necessary
+	room    [maxOperands]*Tensor
+	isNamed bool // the program uses it beyond one expression, so it is no temporary
+
+	words atomic.Pointer[Tensor] // the result of ToWords, or nil
 }
 
-// A node is an operation and its result.
+// A recipe describes an operation, apart from its inputs.
+type recipe struct {
+	shape   []int
+	len     int
+	kind    kind
+	compute computeFunc // of a view or a general operation
+	op      *operation  // of an elementwise operation or a constant
+}
+
+// A kind says how the graph computes a node.
+type kind uint8
+
+const (
+	general     kind = iota // by its computeFunc
+	view                    // likewise, and as a rule without a command
+	constant                // as part of its readers' commands
+	elementwise             // by the expression kernel, together with the inputs that are fused into it
+	joined                  // by putting its inputs one after the other
+)
+
+// A node is an operation and its result. Only its owner refers to a Tensor, so it keeps none from being collected.
 type node struct {
-	shape  []int
+	recipe
 	inputs []*node
-	handle weak.Pointer[Tensor]
+	room   [maxOperands]*node // saves most nodes an allocation for their inputs
 
-	compute computeFunc // nil for an elementwise operation or a constant
-	op      operation   // used instead of compute
+	owner  *Tensor              // until the graph runs
+	handle weak.Pointer[Tensor] // from then on, unless the result is a temporary
 
-	unreachable bool  // the program has dropped the handle
-	readers     int   // pending nodes that have yet to read the result
-	reader      *node // one of them
+	unreachable bool // the program has dropped the handle, or the result is a temporary
+	readers     int  // pending nodes that have yet to read the result
+	fitsReader  bool // one of them can fuse it
 
-	value *machine.Value // the result, once it is computed
-	term  *term          // the result while it waits to be fused into its reader
+	value   *machine.Value // the result, once it is computed
+	isDense bool           // The value is in row-major order, without gaps.
+	term    term           // of an elementwise node or a constant, as long as it has no value
 }
 
 // A computeFunc issues the commands of a node. It may donate its inputs, and must not refer to a Tensor.
@@ -76,14 +103,14 @@ func New(device machine.Device, target machine.Target) *Graph {
 	m := machine.New(device)
 	m.Target = target
 	m.DropsOutgrown = true
-	return &Graph{machine: m}
+	return &Graph{machine: m, instructions: newInstructions()}
 }
 
 // Shape returns the lengths of the axes. The caller must not modify them.
-func (t *Tensor) Shape() []int { return t.node.shape }
+func (t *Tensor) Shape() []int { return t.shape }
 
 // Len returns the number of elements.
-func (t *Tensor) Len() int { return array.Count(t.Shape()) }
+func (t *Tensor) Len() int { return t.len }
 
 // locked calls do with exclusive use of the machine.
 func (g *Graph) locked(do func()) {
@@ -97,57 +124,92 @@ func (g *Graph) locked(do func()) {
 	abort.On(g.err)
 }
 
-// compute adds a node that is not elementwise.
+func (g *Graph) newTensor(k kind, shape []int) *Tensor {
+	return &Tensor{graph: g, recipe: recipe{kind: k, shape: shape, len: array.Count(shape)}}
+}
+
+// compute adds a general operation.
 func (g *Graph) compute(shape []int, f computeFunc, inputs ...*Tensor) *Tensor {
-	return g.add(&node{shape: shape, compute: f}, array.Count(shape), inputs...)
+	return g.computeHeavy(shape, array.Count(shape), f, inputs...)
 }
 
-// add returns the handle of a new node, whose work is like that of computing the given number of elements. An empty
-// result becomes a constant, so that no kernel sees it.
-func (g *Graph) add(n *node, work int, inputs ...*Tensor) *Tensor {
-	if array.Count(n.shape) == 0 {
-		return g.Full(0, n.shape...)
+// computeHeavy is like compute for an operation whose work is like that of computing the given number of elements.
+func (g *Graph) computeHeavy(shape []int, work int, f computeFunc, inputs ...*Tensor) *Tensor {
+	t := g.newTensor(general, shape)
+	t.compute = f
+	return g.add(t, work, inputs)
+}
+
+// add makes a new tensor pending, and returns it. An empty one becomes a constant, so that no kernel sees it.
+func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
+	if t.len == 0 {
+		return g.Full(0, t.shape...)
 	}
-	t := g.newHandle(n)
-	g.locked(func() {
-		n.inputs = make([]*node, len(inputs))
-		for i, input := range inputs {
-			n.inputs[i] = input.node
-		}
-		g.pending = append(g.pending, n)
-		g.pendingLen += work
-		g.uncollectedLen += max(work, nodeLen)
-		if len(g.pending) >= maxPendingNodes || g.pendingLen >= maxPendingLen {
-			g.run()
-		}
-	})
+	t.inputs = t.room[:0]
+	for _, input := range inputs {
+		t.inputs = append(t.inputs, input)
+	}
+	g.mu.Lock()
+	g.enqueue(t)
+	g.pendingLen += work
+	g.uncollectedLen += max(work, nodeLen)
+	isDue := len(g.pending) >= maxPendingNodes || g.pendingLen >= maxPendingLen || g.err != nil
+	g.mu.Unlock()
+	if isDue {
+		g.locked(g.run)
+	}
 	return t
 }
 
-func (g *Graph) newHandle(n *node) *Tensor {
-	t := &Tensor{g, n}
-	n.handle = weak.Make(t)
-	return t
+// enqueue gives a tensor a pending node, and likewise those of its inputs that have none.
+func (g *Graph) enqueue(t *Tensor) {
+	n := g.newNode()
+	n.recipe = t.recipe
+	n.owner = t
+	n.inputs = n.room[:0]
+	for _, input := range t.inputs {
+		if input.node == nil {
+			g.revive(input)
+		}
+		n.inputs = append(n.inputs, input.node)
+		input.node.readers++
+		input.node.fitsReader = n.canFuse(input.node)
+	}
+	t.node = n
+	g.pending = append(g.pending, n)
+}
+
+func (g *Graph) newNode() *node {
+	last := len(g.spare) - 1
+	if last < 0 {
+		return new(node)
+	}
+	n := g.spare[last]
+	g.spare = g.spare[:last]
+	return n
+}
+
+// canFuse reports whether n can compute an input in its own commands, and needs each element only once.
+func (n *node) canFuse(input *node) bool {
+	return n.kind == joined || n.kind == elementwise && n.len == input.len
 }
 
 // run submits the commands of all pending nodes whose results can still be read.
 func (g *Graph) run() {
-	collects := g.uncollectedLen >= maxUncollectedLen
-	if collects {
-		g.findUnreachable()
-	}
-	g.countReaders()
-	if collects {
-		g.sweep()
-	}
+	g.findUnreachable()
 	for _, n := range g.pending {
 		if n.isNeeded() {
 			g.evaluate(n)
 		}
-		if !n.unreachable {
+	}
+	for _, n := range g.pending {
+		if n.unreachable {
+			*n = node{}
+			g.spare = append(g.spare, n)
+		} else {
+			n.forgetOperation()
 			g.resident = append(g.resident, n)
 		}
-		n.inputs, n.compute = nil, nil
 	}
 	clear(g.pending)
 	g.pending = g.pending[:0]
@@ -155,67 +217,56 @@ func (g *Graph) run() {
 	g.machine.Flush()
 }
 
-// findUnreachable marks the nodes whose handles are garbage. In a module the collector is deterministic, so every
-// attempt at a task, and every check of it, issues the same commands.
-func (g *Graph) findUnreachable() {
-	runtime.GC()
-	g.uncollectedLen = 0
-	for _, n := range slices.Concat(g.resident, g.pending) {
-		n.unreachable = n.handle.Value() == nil
-	}
-}
-
-func (g *Graph) countReaders() {
-	for _, n := range slices.Backward(g.pending) {
-		if !n.isNeeded() {
-			continue
-		}
-		for _, input := range n.inputs {
-			input.readers++
-			input.reader = n
-		}
-	}
-}
-
-func (n *node) isNeeded() bool { return !n.unreachable || n.readers > 0 }
-
-// sweep forgets the unreachable results of earlier runs. Those with a pending reader are freed after it.
-func (g *Graph) sweep() {
-	defer g.machine.Collect(g.machine.Mark())
-	g.resident = slices.DeleteFunc(g.resident, func(n *node) bool {
-		if !n.isNeeded() {
-			g.machine.Release(n.value)
-		}
-		return n.unreachable
-	})
+// forgetOperation leaves a computed node only its result.
+func (n *node) forgetOperation() {
+	n.kind = general
+	n.compute = nil
+	n.inputs = nil
+	clear(n.room[:])
+	n.term = term{}
 }
 
 func (g *Graph) evaluate(n *node) {
-	m := g.machine
-	defer m.Collect(m.Mark())
+	mark := g.machine.Mark()
 	g.current = n.shape
-	if n.compute == nil {
+	switch n.kind {
+	case elementwise:
 		g.fuse(n)
-		return
-	}
-	in := make([]*machine.Value, len(n.inputs))
-	for i, input := range n.inputs {
-		in[i] = input.value
-		if input.isConstant() {
-			in[i] = m.Express(input.op.encode(nil)).Expand(input.shape)
+	case joined:
+		g.join(n)
+	default:
+		in := g.operands[:0]
+		for _, input := range n.inputs {
+			in = append(in, g.take(input))
 		}
-		g.finishReading(input)
+		g.setValue(n, n.compute(g.machine, in))
+		g.operands = in
 	}
-	n.value = n.compute(m, in)
-	m.Retain(n.value)
+	g.machine.Collect(mark)
+}
+
+func (g *Graph) setValue(n *node, v *machine.Value) {
+	n.value = v
+	n.isDense = v.IsDense()
+	g.machine.Retain(v)
+}
+
+// take returns the result of n to one of its readers.
+func (g *Graph) take(n *node) *machine.Value {
+	if n.kind == constant {
+		return g.machine.Express(n.op.code).Expand(n.shape)
+	}
+	if n.value == nil {
+		g.setValue(n, g.express(n))
+	}
+	g.finishReading(n)
+	return n.value
 }
 
 // finishReading counts off one reader of n. The last one may overwrite the result, unless the program can reach it.
 func (g *Graph) finishReading(n *node) {
 	n.readers--
-	n.reader = nil
 	if !n.isNeeded() {
 		g.machine.Release(n.value)
-		n.value, n.term = nil, nil
 	}
 }

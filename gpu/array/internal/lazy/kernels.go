@@ -30,8 +30,15 @@ func (t *Tensor) cast(from, to kernel.DType, count int, shape []int) *Tensor {
 // AsWords declares that Write has filled t with int32.
 func (t *Tensor) AsWords() Words { return Words{t} }
 
-// ToWords converts whole numbers to int32.
-func (t *Tensor) ToWords() Words { return Words{t.cast(kernel.F32, kernel.I32, t.Len(), t.Shape())} }
+// ToWords converts whole numbers to int32. The result lives as long as t, because a loop often uses the same positions.
+func (t *Tensor) ToWords() Words {
+	words := t.words.Load()
+	if words == nil {
+		words = t.cast(kernel.F32, kernel.I32, t.Len(), t.Shape())
+		t.words.Store(words)
+	}
+	return Words{words}
+}
 
 // PackBytes makes a word of each row of a matrix with four signed bytes, of which the lowest comes first.
 func (t *Tensor) PackBytes() Words {

@@ -13,7 +13,7 @@ import (
 
 // Bits returns the memory of t in row-major order.
 func (t *Tensor) Bits() Words {
-	if t.node.isConstant() {
+	if t.isConstant() {
 		dense := func(m *machine.Machine, in []*machine.Value) *machine.Value { return m.Dense(in[0]) }
 		return Words{t.graph.compute(t.Shape(), dense, t)}
 	}

@@ -65,7 +65,7 @@ func (t *Tensor) reduceOnce(f kernel.Function, axis int) *Tensor {
 			M: uint32(array.Count(x.Shape[:at])), N: uint32(x.Shape[at]), K: uint32(array.Count(x.Shape[at+1:]))}
 		return order.leave(m.Launch(c, replaced(x.Shape, at, 1), x))
 	}
-	return t.graph.add(&node{shape: replaced(t.Shape(), axis, 1), compute: compute}, t.Len(), t)
+	return t.graph.computeHeavy(replaced(t.Shape(), axis, 1), t.Len(), compute, t)
 }
 
 // MatMul multiplies the matrices in the last two axes, and broadcasts over the others.
@@ -76,17 +76,19 @@ func (t *Tensor) MatMul(u *Tensor) *Tensor {
 	switch {
 	case depth == 0:
 		return t.graph.Full(0, shape...)
+	case rows*columns == 1 && depth > productBlock: // A matmul would add these products on one core, without vectors.
+		return t.Mul(u.swap(right, right+1)).Reduce(kernel.ReduceSum, len(shape)-1)
 	case depth > 2*productBlock && rows*columns <= productBlock:
 		return t.matMulInBlocks(u, shape)
 	}
 	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		if columns <= shortAxis && rows > shortAxis && left == 0 && right == 0 { // See layoutFor.
-			return m.MatMul(in[1].Move(0, 1), in[0].Move(0, 1), machine.Epilogue{}).Move(0, 1)
+		if columns <= shortAxis && rows > shortAxis && (left+right == 0 || columns == 1 && left == right) { // See layoutFor.
+			return m.MatMul(in[1].Move(-2, -1), in[0].Move(-2, -1), machine.Epilogue{}).Move(-2, -1)
 		}
 		return m.MatMul(in[0], in[1], machine.Epilogue{})
 	}
 	work := array.Count(shape) * (1 + 2*depth/flopPerElement)
-	return t.graph.add(&node{shape: shape, compute: compute}, work, t, u)
+	return t.graph.computeHeavy(shape, work, compute, t, u)
 }
 
 // matMulInBlocks computes a small product with a long inner axis as a batch of partial products (split-K).

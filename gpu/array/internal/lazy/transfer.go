@@ -3,6 +3,7 @@ package lazy
 import (
 	"runtime"
 	"unsafe"
+	"weak"
 
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/machine"
@@ -26,7 +27,7 @@ func (g *Graph) allocate(shape []int, create func() *machine.Value) *Tensor {
 	if count == 0 {
 		return g.Full(0, shape...)
 	}
-	t := g.newHandle(&node{shape: shape})
+	t := g.newTensor(general, shape)
 	g.locked(func() {
 		g.uncollectedLen += max(count, nodeLen)
 		g.uploadedLen += max(count, nodeLen)
@@ -35,8 +36,8 @@ func (g *Graph) allocate(shape []int, create func() *machine.Value) *Tensor {
 		}
 		defer g.machine.Collect(g.machine.Mark())
 		g.current = shape
-		t.node.value = create()
-		g.machine.Retain(t.node.value)
+		t.node = &node{recipe: t.recipe, handle: weak.Make(t)}
+		g.setValue(t.node, create())
 		g.resident = append(g.resident, t.node)
 	})
 	return t
@@ -58,15 +59,20 @@ func (t *Tensor) Write(start int, data []byte) {
 
 // Eval submits all that Read needs, and does not wait for the device.
 func (t *Tensor) Eval() {
-	if t.node.isConstant() {
+	if t.isConstant() {
 		return
 	}
-	g, n := t.graph, t.node
+	g := t.graph
 	g.locked(func() {
+		if t.node == nil {
+			g.revive(t)
+		}
+		t.isNamed = true
+		n := t.node
 		if n.value == nil {
 			g.run()
 		}
-		if n.value.IsDense() {
+		if n.isDense {
 			return
 		}
 		g.uncollectedLen += t.Len()
@@ -74,8 +80,7 @@ func (t *Tensor) Eval() {
 		m := g.machine
 		defer m.Collect(m.Mark())
 		m.Release(n.value)
-		n.value = m.Dense(n.value)
-		m.Retain(n.value)
+		g.setValue(n, m.Dense(n.value))
 		m.Flush()
 	})
 	runtime.KeepAlive(t)
@@ -83,9 +88,9 @@ func (t *Tensor) Eval() {
 
 // Read fills dst with the elements from the given one on, in row-major order.
 func (t *Tensor) Read(start int, dst []float32) {
-	if t.node.isConstant() {
+	if t.isConstant() {
 		for i := range dst {
-			dst[i] = t.node.op.constant
+			dst[i] = t.op.number()
 		}
 		return
 	}

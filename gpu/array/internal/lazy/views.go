@@ -11,12 +11,13 @@ import (
 type Stride struct{ Start, Count, Step int }
 
 // view adds a node that rearranges t, as a rule without a copy.
-func (t *Tensor) view(shape []int, f func(m *machine.Machine, v *machine.Value) *machine.Value) *Tensor {
-	if t.node.isConstant() {
-		return t.graph.Full(t.node.op.constant, shape...)
+func (t *Tensor) view(shape []int, f computeFunc) *Tensor {
+	if t.isConstant() {
+		return t.graph.repeat(t.op, shape)
 	}
-	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value { return f(m, in[0]) }
-	return t.graph.add(&node{shape: shape, compute: compute}, array.Count(shape), t)
+	v := t.graph.newTensor(view, shape)
+	v.compute = f
+	return t.graph.add(v, v.len, []*Tensor{t})
 }
 
 // Reshape returns the elements in another shape.
@@ -24,7 +25,9 @@ func (t *Tensor) Reshape(shape ...int) *Tensor {
 	if slices.Equal(shape, t.Shape()) {
 		return t
 	}
-	return t.view(shape, func(m *machine.Machine, v *machine.Value) *machine.Value { return m.Reshape(v, shape...) })
+	return t.view(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
+		return m.Reshape(in[0], shape...)
+	})
 }
 
 // Expand broadcasts t to a shape.
@@ -32,7 +35,7 @@ func (t *Tensor) Expand(shape ...int) *Tensor {
 	if slices.Equal(shape, t.Shape()) {
 		return t
 	}
-	return t.view(shape, func(_ *machine.Machine, v *machine.Value) *machine.Value { return v.Expand(shape) })
+	return t.view(shape, func(_ *machine.Machine, in []*machine.Value) *machine.Value { return in[0].Expand(shape) })
 }
 
 // Transpose returns the tensor whose axis i is axes[i] of t.
@@ -41,7 +44,7 @@ func (t *Tensor) Transpose(axes ...int) *Tensor {
 		return t
 	}
 	shape := layout(axes).permute(t.Shape())
-	return t.view(shape, func(_ *machine.Machine, v *machine.Value) *machine.Value { return v.Transpose(axes...) })
+	return t.view(shape, func(_ *machine.Machine, in []*machine.Value) *machine.Value { return in[0].Transpose(axes...) })
 }
 
 // Slice selects positions of consecutive axes, from the given one on.
@@ -50,20 +53,54 @@ func (t *Tensor) Slice(axis int, strides ...Stride) *Tensor {
 	for i, s := range strides {
 		shape[axis+i] = s.Count
 	}
-	if slices.Equal(shape, t.Shape()) {
-		return t
+	return t.SliceAs(shape, axis, strides...)
+}
+
+// SliceAs is like Slice followed by a Reshape, in one node.
+func (t *Tensor) SliceAs(shape []int, axis int, strides ...Stride) *Tensor {
+	count := array.Count(shape)
+	if count == t.len {
+		return t.Reshape(shape...)
 	}
-	return t.view(shape, func(m *machine.Machine, v *machine.Value) *machine.Value {
-		return detached(m, slice(v, axis, strides))
+	start, isWindow := window(t.shape, axis, strides, count)
+	return t.view(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
+		if isWindow && in[0].IsDense() {
+			return detached(m, in[0].Window(start, shape), count)
+		}
+		v := detached(m, slice(in[0], axis, strides), count)
+		if slices.Equal(v.Shape, shape) {
+			return v
+		}
+		return m.Reshape(v, shape...)
 	})
 }
 
+// window returns the row-major position of a slice's first element, and whether all count of them are consecutive.
+func window(shape []int, axis int, strides []Stride, count int) (start int, ok bool) {
+	last := 0
+	for i, n := range shape {
+		s := Stride{0, n, 1}
+		if i >= axis && i < axis+len(strides) {
+			s = strides[i-axis]
+		}
+		start = start*n + s.Start
+		last = last*n + s.Start + (s.Count-1)*s.Step
+	}
+	return start, last-start+1 == count
+}
+
 // detached copies a view that is a tiny part of its memory. A program that keeps one element or one row of each step
-// would otherwise keep every step.
-func detached(m *machine.Machine, v *machine.Value) *machine.Value {
-	const leastBytes, leastRatio = 32 << 10, 32
-	if base, _ := v.Extent(); base.Bytes < max(leastBytes, leastRatio*4*v.Len()) {
+// would otherwise keep every step. It also copies a view without neighbouring elements, such as a column, which every
+// reader would otherwise have to gather.
+func detached(m *machine.Machine, v *machine.Value, count int) *machine.Value {
+	const leastLen, leastRatio = 8 << 10, 32
+	if v.StorageLen() < max(leastLen, leastRatio*count) && !v.IsScattered() {
 		return v
+	}
+	if v.IsDense() {
+		out := m.Empty(array.Float32, v.Shape...)
+		copyDense(m, m.Address(out), v, count)
+		return out
 	}
 	order := layoutOf(v)
 	return order.leave(m.Writable(order.enter(v)))
@@ -100,27 +137,4 @@ func writable(m *machine.Machine, v, other *machine.Value) *machine.Value {
 		return m.Writable(v)
 	}
 	return m.Writable(v.Donate())
-}
-
-// Concat joins tensors along an axis. The result is row-major.
-func Concat(axis int, parts ...*Tensor) *Tensor {
-	g := parts[0].graph
-	shape := slices.Clone(parts[0].Shape())
-	for _, part := range parts[1:] {
-		shape[axis] += part.Shape()[axis]
-	}
-	parts = slices.DeleteFunc(slices.Clone(parts), func(t *Tensor) bool { return t.Len() == 0 })
-	if len(parts) == 1 {
-		return parts[0]
-	}
-	return g.compute(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		out, start := m.Empty(array.Float32, shape...), 0
-		for _, part := range in {
-			mark := m.Mark()
-			m.Store(out.Slice(axis, start, part.Dim(axis), 1), part)
-			m.Collect(mark)
-			start += part.Dim(axis)
-		}
-		return out
-	}, parts...)
 }

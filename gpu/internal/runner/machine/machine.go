@@ -170,11 +170,18 @@ func (m *Machine) emit(cmds ...kernel.Command) {
 	if len(cmds) == 1 {
 		cost = cost.InList(cmds[0].Op)
 	}
+	m.makeRoom(len(cmds), cost)
+	m.pending = append(m.pending, cmds...)
+}
+
+// makeRoom counts some commands towards the current list, or towards a new one if they do not fit.
+func (m *Machine) makeRoom(commands int, cost kernel.Cost) {
 	total := m.cost.Add(cost)
-	if len(m.pending)+len(cmds) > kernel.MaxCommands || total.FLOP > kernel.MaxFLOP || total.Bytes > kernel.MaxBytes {
+	if len(m.pending)+commands > kernel.MaxCommands || total.FLOP > kernel.MaxFLOP || total.Bytes > kernel.MaxBytes {
 		m.flush()
+		total = cost
 	}
-	m.pending, m.cost = append(m.pending, cmds...), m.cost.Add(cost)
+	m.cost = total
 }
 
 func (m *Machine) flush() {

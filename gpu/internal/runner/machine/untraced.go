@@ -12,7 +12,11 @@ import (
 // the device.
 
 // Flush submits the queued commands. It does not wait for them.
-func (m *Machine) Flush() { m.flush() }
+func (m *Machine) Flush() {
+	list := m.pending
+	m.flush()
+	m.pending = list[:0] // No trace keeps the list, so its memory serves the next one.
+}
 
 // Input returns a dense float32 tensor with the bytes of a file from the given offset on. The device must be an
 // InputDevice. Unlike a weight, the tensor is freed with its last reference.

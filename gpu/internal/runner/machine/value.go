@@ -55,7 +55,7 @@ func (s *storage) isNarrow() bool { return s.narrow != kernel.F32 }
 
 func newValue(t array.Type, shape []int, s *storage) *Value {
 	s.len = array.Count(shape)
-	return &Value{Type: t, Shape: shape, strides: array.Strides(shape), store: s}
+	return new(denseValue).init(t, shape, s, 0)
 }
 
 // IsTensor reports whether v is a tensor, as opposed to a sequence.
@@ -170,7 +170,11 @@ func (v *Value) Slice(axis, start, count, step int) *Value {
 	if start < 0 || count < 0 || step < 1 || count > 0 && start+(count-1)*step >= v.Shape[axis] {
 		abort.Errorf("%d elements from %d exceed axis %d of shape %v", count, start, axis, v.Shape)
 	}
-	w := v.view(slices.Clone(v.Shape), slices.Clone(v.strides), start*v.strides[axis])
+	rank := v.Rank()
+	both := make([]int, 2*rank)
+	copy(both, v.Shape)
+	copy(both[rank:], v.strides)
+	w := v.view(both[:rank:rank], both[rank:], start*v.strides[axis])
 	w.Shape[axis] = count
 	w.strides[axis] *= step
 	return w
@@ -234,7 +238,8 @@ func (v *Value) Compact() *Value {
 // reshaped returns v with another shape of the same length, or nil if no strides can express that.
 func (v *Value) reshaped(shape []int) *Value {
 	if v.IsDense() || v.Len() == 0 {
-		w := v.view(shape, array.Strides(shape), 0)
+		array.Count(shape)
+		w := v.Window(0, shape)
 		w.donated = v.donated
 		return w
 	}

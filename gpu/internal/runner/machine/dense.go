@@ -1,0 +1,73 @@
+package machine
+
+import (
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/kernel"
+)
+
+// The methods in this file are shortcuts for dense float32 tensors on the device, outside Run. An operation on a small
+// tensor takes the device about a microsecond, and each allocation takes a module a third of that.
+
+// A denseValue holds a value and its strides in one allocation.
+type denseValue struct {
+	Value
+	room [4]int
+}
+
+func (d *denseValue) init(t array.Type, shape []int, s *storage, offset int) *Value {
+	d.Type = t
+	d.Shape = shape
+	d.store = s
+	d.offset = offset
+	if len(shape) > len(d.room) {
+		d.strides = array.Strides(shape)
+		return &d.Value
+	}
+	d.strides = d.room[:len(shape):len(shape)]
+	for axis, n := len(shape)-1, 1; axis >= 0; axis-- {
+		d.strides[axis] = n
+		n *= shape[axis]
+	}
+	return &d.Value
+}
+
+// Window returns the view of consecutive elements of the dense tensor v, from the given one on. The caller guarantees
+// that v has that many.
+func (v *Value) Window(start int, shape []int) *Value {
+	return new(denseValue).init(v.Type, shape, v.store, v.offset+start)
+}
+
+// StorageLen returns the number of elements in the memory that v keeps alive.
+func (v *Value) StorageLen() int { return v.store.len }
+
+// IsScattered reports whether v has several distinct elements, of which no two are next to each other in memory.
+func (v *Value) IsScattered() (isScattered bool) {
+	for axis, n := range v.Shape {
+		switch {
+		case n == 1 || v.strides[axis] == 0:
+		case v.strides[axis] == 1:
+			return false
+		default:
+			isScattered = true
+		}
+	}
+	return isScattered
+}
+
+// Reclaim reports whether a kernel may overwrite the dense tensor v, which has n elements, because nothing else refers
+// to its memory. The value then stands for that kernel's result.
+func (m *Machine) Reclaim(v *Value, n int) bool {
+	s := v.store
+	if s.refs > 0 || s.constant || s.readOnly || s.len != n {
+		return false
+	}
+	s.bound = nil
+	return true
+}
+
+// Queue is like Emit for a command that has its addresses already, and whose cost the caller knows. Only the device
+// checks it.
+func (m *Machine) Queue(c *kernel.Command, cost kernel.Cost) {
+	m.makeRoom(1, cost)
+	m.pending = append(m.pending, *c)
+}
