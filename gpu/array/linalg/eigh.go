@@ -1,0 +1,143 @@
+package linalg
+
+import (
+	"errors"
+	"math"
+
+	"idlemesh/gpu/array"
+)
+
+// Eigh uses the block Jacobi method. The rows are divided into groups of half a block. In each round the groups form
+// pairs, an item diagonalises the block of each pair, and two matmuls apply those rotations to the whole matrix. In a
+// sweep of rounds, every group meets every other.
+
+const (
+	group = block / 2
+	// maxSweeps is several times what convergence takes, since that is quadratic.
+	maxSweeps = 60
+	// An element is negligible if it is at most this share of the larger diagonal element in its row and column.
+	// Rotating it away would only add rounding errors, without end if eigenvalues repeat.
+	negligible = 0x1p-24
+)
+
+// Eigh returns the eigenvalues of a symmetric matrix in ascending order, and its orthonormal eigenvectors as columns.
+// It reads only the lower triangle of a. The sign of a vector may differ from NumPy's.
+func Eigh(a *array.Array) (values, vectors *array.Array, err error) {
+	defer named("Eigh", &err)
+	if a, err = square(a); err != nil {
+		return nil, nil, err
+	}
+	n := a.Dim(0)
+	if n == 0 {
+		return array.Zeros(0), a, nil
+	}
+	a = symmetric(a)
+	if err := requireFinite(a); err != nil {
+		return nil, nil, err
+	}
+	scale := a.Abs().Max() // The squares then neither overflow nor vanish.
+	scale = array.Where(scale.Greater(0), scale, 1)
+	a = a.Div(scale)
+	rows, err := diagonalise(padded(padded(a, 0, block), 1, block))
+	if err != nil {
+		return nil, nil, err
+	}
+	// Each round has added a rounding error. A step of the Newton-Schulz iteration makes the vectors orthonormal again,
+	// and Rayleigh's quotients are more accurate than the diagonal.
+	rows = part(rows, 0, n, 0, n)
+	rows = rows.Add(array.Eye(n).Sub(rows.MatMul(rows.T())).MatMul(rows).Mul(0.5))
+	values = rows.MatMul(a).Mul(rows).Sum(1).Mul(scale)
+	order := values.ArgSort(0)
+	values, vectors = values.At(order), rows.At(order).T()
+	return values, vectors, array.Eval(values, vectors)
+}
+
+// diagonalise returns the eigenvectors of a matrix of whole blocks as rows. A row of zeros keeps its unit vector.
+func diagonalise(a *array.Array) (*array.Array, error) {
+	n := a.Dim(0)
+	pairs, next, eye := array.Arange(n/block), nextRound(n), array.Eye(n)
+	rows := eye
+	tolerance := 4 * negligible * negligible * float64(n) // of the squares, which n negligible ones in each row meet
+	for range maxSweeps {
+		squares := a.Square()
+		isDone, err := squares.Sub(squares.Mul(eye)).Sum().LessEqual(squares.Sum().Mul(tolerance)).Item()
+		if err != nil || isDone != 0 {
+			return rows, err
+		}
+		for range n/group - 1 {
+			blocks := a.Reshape(-1, block, n/block, block).At(pairs, ":", pairs)
+			rotations := array.Map(jacobiSweep, array.Iota(n/block), blocks)
+			rotate := func(x *array.Array) *array.Array {
+				return rotations.MatMul(x.Reshape(-1, block, n)).Reshape(n, n).At(next)
+			}
+			a, rows = rotate(rotate(a).T()), rotate(rows)
+		}
+	}
+	return nil, errors.New("the eigenvalues did not converge")
+}
+
+// nextRound returns the order of n rows that pairs their groups anew, as in a round-robin tournament. The first group
+// stays, and the others move along a circle, so a sweep ends in the order in which it began.
+func nextRound(n int) *array.Array {
+	groups := n / group
+	var circle []int
+	for g := 2; g < groups; g += 2 {
+		circle = append(circle, g)
+	}
+	for g := groups - 1; g > 0; g -= 2 {
+		circle = append(circle, g)
+	}
+	sources := make([]int, groups)
+	for i, g := range circle {
+		sources[circle[(i+1)%len(circle)]] = g
+	}
+	return array.FromSlice(sources, groups, 1).Mul(group).Add(array.Arange(group)).Reshape(n)
+}
+
+// jacobiSweep returns the rotation u that brings u·a·uᵀ nearer to a diagonal matrix, for one of some blocks.
+//
+//idlemesh:kernel
+func jacobiSweep(item int32, blocks []float32) (u [block][block]float32) {
+	var a [block][block]float32
+	for i := range int32(block) {
+		for j := range i + 1 {
+			a[i][j] = blocks[(item*block+i)*block+j]
+			a[j][i] = a[i][j]
+		}
+		u[i][i] = 1
+	}
+	for p := range int32(block) {
+		for q := p + 1; q < block; q++ {
+			if abs(a[p][q]) > negligible*max(abs(a[p][p]), abs(a[q][q])) {
+				annihilate(&a, &u, p, q)
+			}
+		}
+	}
+	return u
+}
+
+// annihilate rotates the rows and columns p and q of a symmetric matrix so that their common element becomes zero. It
+// rotates the rows of u too.
+func annihilate(a, u *[block][block]float32, p, q int32) {
+	off := float64(a[p][q])
+	theta := (float64(a[q][q]) - float64(a[p][p])) / (2 * off)
+	tangent := math.Copysign(1, theta) / (math.Abs(theta) + math.Sqrt(float64(theta*theta)+1))
+	cosine := 1 / math.Sqrt(float64(tangent*tangent)+1)
+	c, s, shift := float32(cosine), float32(tangent*cosine), float32(tangent*off)
+	first, second := a[p][p]-shift, a[q][q]+shift
+	for k := range int32(block) {
+		a[p][k], a[q][k] = rotated(a[p][k], a[q][k], c, s)
+		u[p][k], u[q][k] = rotated(u[p][k], u[q][k], c, s)
+	}
+	a[p][p], a[q][q] = first, second
+	a[p][q], a[q][p] = 0, 0
+	for k := range int32(block) {
+		a[k][p], a[k][q] = a[p][k], a[q][k]
+	}
+}
+
+func abs(x float32) float32 { return float32(math.Abs(float64(x))) }
+
+func rotated(x, y, cosine, sine float32) (float32, float32) {
+	return float32(cosine*x) - float32(sine*y), float32(sine*x) + float32(cosine*y)
+}

@@ -1,0 +1,103 @@
+package linalg
+
+import (
+	"fmt"
+
+	"idlemesh/gpu/array"
+)
+
+// QR returns q with orthonormal columns and the upper triangular r with q·r = a, in the shapes of NumPy's "reduced"
+// mode. The diagonal of r is not negative, whereas NumPy's has either sign.
+func QR(a *array.Array) (q, r *array.Array, err error) {
+	defer named("QR", &err)
+	if a, err = matrix(a); err != nil {
+		return nil, nil, err
+	}
+	if err := requireFinite(a); err != nil {
+		return nil, nil, err
+	}
+	n := min(a.Dim(0), a.Dim(1))
+	f, err := factor(a, n)
+	if err != nil {
+		return nil, nil, err
+	}
+	signs := array.Where(diagonal(f.r).Less(0), -1, 1)
+	q, r = f.times(array.Eye(n).Mul(signs)), f.r.Mul(signs.ExpandDims(1)).Add(0) // Adding zero leaves no -0.
+	return q, r, array.Eval(q, r)
+}
+
+// Solve returns the x with a·x = b, for a square matrix a and a vector or a matrix b.
+func Solve(a, b *array.Array) (x *array.Array, err error) {
+	defer named("Solve", &err)
+	if a, err = square(a); err != nil {
+		return nil, err
+	}
+	return withColumns(b, a.Dim(0), func(b *array.Array) (*array.Array, error) {
+		if a.Size() == 0 {
+			return b, nil
+		}
+		scales := a.Abs().Max(1).ExpandDims(1) // Equations in different units would otherwise hide each other.
+		scales = array.Where(scales.Greater(0), scales, 1)
+		return fit(a.Div(scales), b.Div(scales))
+	})
+}
+
+// LeastSquares returns the x for which a·x is nearest to the vector b, or to each column of the matrix b. With fewer
+// rows than columns, it returns the shortest solution. Unlike NumPy's lstsq, it needs a matrix of full rank.
+func LeastSquares(a, b *array.Array) (x *array.Array, err error) {
+	defer named("LeastSquares", &err)
+	if a, err = matrix(a); err != nil {
+		return nil, err
+	}
+	return withColumns(b, a.Dim(0), func(b *array.Array) (*array.Array, error) {
+		if a.Dim(0) >= a.Dim(1) {
+			return fit(a, b)
+		}
+		f, err := factorFullRank(a.T(), a.Dim(0))
+		if err != nil {
+			return nil, err
+		}
+		return f.times(solveLower(f.r.T(), b)), nil
+	})
+}
+
+// fit solves a problem of least squares that has at least as many rows as columns.
+func fit(a, b *array.Array) (*array.Array, error) {
+	n := a.Dim(1)
+	both := array.Concat(1, a, b)
+	if err := both.Err(); err != nil {
+		return nil, err
+	}
+	f, err := factorFullRank(both, n)
+	if err != nil {
+		return nil, err
+	}
+	return solveUpper(f.r.Slice(1, 0, n), f.r.Slice(1, n, array.End)), nil
+}
+
+// maxCondition is the condition number at which the rounding of float32 reaches the first digit of a solution.
+const maxCondition = 1 << 20
+
+// factorFullRank is like factor, but fails if the first n columns are nearly dependent. Their units do not matter.
+func factorFullRank(a *array.Array, n int) (*factorization, error) {
+	if err := requireFinite(a.Slice(1, 0, n)); err != nil {
+		return nil, err
+	}
+	f, err := factor(a, n)
+	if err != nil || n == 0 {
+		return f, err
+	}
+	singular := fmt.Errorf("%w; remove columns that depend on others, or add a multiple of Eye(n)", ErrSingular)
+	return f, require(condition(f.r.Slice(1, 0, n)).Less(maxCondition), singular)
+}
+
+// condition estimates the condition number of an upper triangular matrix whose columns are scaled to length 1. Its
+// diagonal alone can hide a large one, so this is a step of inverse iteration from a few random vectors.
+func condition(r *array.Array) *array.Array {
+	const vectors, seed = 4, 1
+	lengths := func(a *array.Array) *array.Array { return a.Square().Sum(0).Sqrt() }
+	r = r.Div(r.Abs().Max(0)) // The squares then neither overflow nor vanish.
+	r = r.Div(lengths(r))
+	x := solveUpper(r, array.NewRandom(seed).Normal(r.Dim(0), vectors))
+	return lengths(solveLower(r.T(), x.Div(lengths(x)))).Max()
+}
