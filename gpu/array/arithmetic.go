@@ -7,14 +7,14 @@ import (
 
 // binary applies f to a and x, in a common type that is at least the given one.
 func (a *Array) binary(x Operand, least DType, f func(a, b *Array) *Array) *Array {
-	return a.then(func() *Array { return f(a.pair(x, least)) })
+	return try(func() *Array { return f(a.pair(x, least)) })
 }
 
 // combineParts applies a binary function of the kernel to the corresponding parts of two arrays of one type.
 func combineParts(f kernel.Function, a, b *Array) *Array {
 	out := &Array{dtype: a.dtype, bounds: a.bounds, origin: a.origin.with(b.origin)}
 	for i, part := range a.parts {
-		out.parts = append(out.parts, part.Combine(f, b.parts[i]))
+		out.addPart(part.Combine(f, b.parts[i]))
 	}
 	return out
 }

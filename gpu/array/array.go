@@ -17,8 +17,9 @@ type Array struct {
 	dtype DType
 	// parts has one tensor, or two of equal shape: the real and the imaginary part, or the limbs of large integers.
 	parts  []*lazy.Tensor
-	bounds interval // of booleans and integers
-	wide   *wide    // holds the elements instead of parts, if the type is wide
+	room   [2]*lazy.Tensor // saves the parts an allocation
+	bounds interval        // of booleans and integers
+	wide   *wide           // holds the elements instead of parts, if the type is wide
 	err    error
 
 	repeats atomic.Int32 // the result of mostRepeats, or zero
@@ -31,10 +32,15 @@ var graph = sync.OnceValue(func() *lazy.Graph {
 	return lazy.New(guest.Device{}, machine.Target{GPU: guest.GPUBackend() != ""})
 })
 
-func floats(t *lazy.Tensor) *Array { return &Array{dtype: Float32, parts: []*lazy.Tensor{t}} }
+func floats(t *lazy.Tensor) *Array { return (&Array{dtype: Float32}).addPart(t) }
 
-func booleans(t *lazy.Tensor) *Array {
-	return &Array{dtype: Bool, parts: []*lazy.Tensor{t}, bounds: interval{0, 1}}
+func booleans(t *lazy.Tensor) *Array { return (&Array{dtype: Bool, bounds: interval{0, 1}}).addPart(t) }
+
+// addPart appends a part to an array that is being built, and returns that.
+func (a *Array) addPart(t *lazy.Tensor) *Array {
+	a.room[len(a.parts)] = t
+	a.parts = a.room[:len(a.parts)+1]
+	return a
 }
 
 // DType returns the type of the elements.
@@ -79,7 +85,7 @@ func (a *Array) shape() []int {
 	if a.wide != nil {
 		return a.wide.shape
 	}
-	return a.tensor().Shape()
+	return a.parts[0].Shape()
 }
 
 func (a *Array) rank() int { return len(a.shape()) }
@@ -115,7 +121,7 @@ func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 	}
 	out := &Array{dtype: a.dtype, bounds: a.bounds, origin: a.origin}
 	for _, part := range a.parts {
-		out.parts = append(out.parts, f(part))
+		out.addPart(f(part))
 	}
 	return out
 }
@@ -134,19 +140,19 @@ func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
 		out.bounds = out.bounds.union(a.bounds)
 		count = max(count, len(a.parts))
 	}
-	columns := make([][]*lazy.Tensor, count)
-	for _, a := range arrays {
-		parts := a.parts
-		if len(parts) < count {
-			high, low := a.limbs()
-			parts = []*lazy.Tensor{high, low}
+	n := len(arrays)
+	columns := make([]*lazy.Tensor, count*n)
+	for i, a := range arrays {
+		if len(a.parts) < count {
+			columns[i], columns[n+i] = a.limbs()
+			continue
 		}
-		for i, part := range parts {
-			columns[i] = append(columns[i], part)
+		for j, part := range a.parts {
+			columns[j*n+i] = part
 		}
 	}
-	for _, column := range columns {
-		out.parts = append(out.parts, f(column))
+	for j := range count {
+		out.addPart(f(columns[j*n : (j+1)*n]))
 	}
 	return out
 }

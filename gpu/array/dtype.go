@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 
 	"idlemesh/gpu/internal/runner/abort"
 )
@@ -80,6 +81,12 @@ func toArray(x Operand) *Array {
 		abort.On(a.Err())
 		return a
 	}
+	if value, whole, ok := realNumber(x); ok {
+		if whole && (value < math.MinInt32 || value > math.MaxInt32) {
+			abort.Errorf("%v does not fit in int32; convert it to a float, or the array with Widen", x)
+		}
+		return constant(value, whole)
+	}
 	g := graph()
 	switch v := reflect.ValueOf(x); {
 	case v.Kind() == reflect.Bool && v.Bool():
@@ -89,22 +96,18 @@ func toArray(x Operand) *Array {
 	case v.CanComplex():
 		return complexes(g.Full(toFloat32(real(v.Complex()))), g.Full(toFloat32(imag(v.Complex()))))
 	}
-	value, whole, ok := realNumber(x)
-	switch {
-	case !ok:
-		abort.Errorf("an operand is an *array.Array or a number, not %T; FromSlice converts a slice", x)
-	case !whole:
-		return floats(g.Full(toFloat32(value)))
-	case value < math.MinInt32 || value > math.MaxInt32:
-		abort.Errorf("%v does not fit in int32; convert it to a float, or the array with Widen", x)
-	}
-	constant := integerConstant(int(value))
-	constant.origin = fromConstant
-	return constant
+	abort.Errorf("an operand is an *array.Array or a number, not %T; FromSlice converts a slice", x)
+	return nil
 }
 
 // realNumber returns the value of a Go integer or float, and whether it has an integer type.
 func realNumber(x Operand) (value float64, whole, ok bool) {
+	switch x := x.(type) { // These common types need no reflection.
+	case int:
+		return float64(x), true, true
+	case float64:
+		return x, false, true
+	}
 	switch v := reflect.ValueOf(x); {
 	case v.CanInt():
 		return float64(v.Int()), true, true
@@ -118,20 +121,29 @@ func realNumber(x Operand) (value float64, whole, ok bool) {
 
 // pair converts a and an operand to one type, which is at least the given one.
 func (a *Array) pair(x Operand, least DType) (left, right *Array) {
-	both := promote(least, a, a.operand(x, least))
+	abort.On(a.Err())
+	b := a.operand(x, least)
+	if a.dtype == b.dtype && a.dtype >= least && a.wide == nil {
+		return a, b
+	}
+	both := promote(least, a, b)
 	return both[0], both[1]
 }
 
 // operand is like toArray for the other operand of a. A Go number adapts to a, or to the least type of the operation,
 // so it need not fit in 32 bits beside floats or a wide array.
 func (a *Array) operand(x Operand, least DType) *Array {
+	if b, ok := x.(*Array); ok {
+		abort.On(b.Err())
+		return b
+	}
 	value, whole, isNumber := realNumber(x)
 	t := a.dtype.atLeast(least)
 	switch {
 	case !isNumber || t < Float32:
 		return toArray(x)
 	case a.wide == nil:
-		return toArray(value)
+		return constant(value, false)
 	case !whole:
 		t = Float64
 	}
@@ -152,9 +164,13 @@ func promote(least DType, arrays ...*Array) []*Array {
 			run = a.wide.run
 		}
 	}
+	common = max(common, least)
+	if !slices.ContainsFunc(arrays, func(a *Array) bool { return a.dtype != common }) {
+		return arrays
+	}
 	promoted := make([]*Array, len(arrays))
 	for i, a := range arrays {
-		promoted[i] = a.convert(max(common, least), run)
+		promoted[i] = a.convert(common, run)
 	}
 	return promoted
 }

@@ -37,8 +37,8 @@ func (a *Array) Err() error {
 
 // try returns the result of an operation, or a failed array if it aborts.
 func try(operation func() *Array) (result *Array) {
-	if err := catch(func() { result = operation() }); err != nil {
-		return &Array{err: err}
+	if err := abort.Catch(func() { result = operation() }); err != nil {
+		return &Array{err: located(err)}
 	}
 	return result
 }
@@ -52,9 +52,11 @@ func (a *Array) then(operation func() *Array) *Array {
 }
 
 // catch returns the error with which do aborts, as an *Error.
-func catch(do func()) error {
-	err := abort.Catch(do)
-	if _, located := err.(*Error); err == nil || located {
+func catch(do func()) error { return located(abort.Catch(do)) }
+
+// located is like locate, but leaves nil and an *Error as they are.
+func located(err error) error {
+	if _, ok := err.(*Error); err == nil || ok {
 		return err
 	}
 	return locate(err)

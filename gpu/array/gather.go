@@ -10,7 +10,8 @@ import (
 // At is NumPy's a[index]. For example, a.At(i, "1:") is a[i, 1:], and a.At(a.Greater(0)) is a[a > 0].
 func (a *Array) At(index ...Index) *Array {
 	return a.then(func() *Array {
-		s := a.resolve(index)
+		var s selection
+		s.resolve(a, index)
 		if s.rows == nil {
 			return s.view(a)
 		}

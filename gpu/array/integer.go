@@ -41,7 +41,7 @@ func (i interval) times(j interval) interval {
 
 // integers returns the array of a tensor with whole numbers.
 func integers(t *lazy.Tensor, bounds interval) *Array {
-	return &Array{dtype: Int32, parts: []*lazy.Tensor{t}, bounds: bounds}
+	return (&Array{dtype: Int32, bounds: bounds}).addPart(t)
 }
 
 // fromLimbs takes normalised limbs, and the bounds that their value had before it wrapped.
@@ -52,7 +52,7 @@ func fromLimbs(high, low *lazy.Tensor, bounds interval) *Array {
 	if !anyInt32().contains(bounds) {
 		bounds = anyInt32()
 	}
-	return &Array{dtype: Int32, parts: []*lazy.Tensor{high, low}, bounds: bounds}
+	return (&Array{dtype: Int32, bounds: bounds}).addPart(high).addPart(low)
 }
 
 func integerConstant(n int) *Array {
@@ -104,20 +104,22 @@ func joinLimbs(high, low *lazy.Tensor) *lazy.Tensor { return high.Scale(limbBase
 
 // splitAt returns the floored quotient and the remainder for a power of two.
 func splitAt(x *lazy.Tensor, base int) (quotient, rest *lazy.Tensor) {
-	quotient = x.Scale(1 / float32(base)).Apply(kernel.Floor)
+	quotient = floorDiv(x, base)
 	return quotient, x.Sub(quotient.Scale(float32(base)))
 }
 
-// unsigned reduces x modulo a power of two, to the range from zero on.
-func unsigned(x *lazy.Tensor, base int) *lazy.Tensor {
-	_, rest := splitAt(x, base)
-	return rest
+// floorDiv returns the first result of splitAt.
+func floorDiv(x *lazy.Tensor, base int) *lazy.Tensor {
+	return x.Scale(1 / float32(base)).Apply(kernel.Floor)
 }
+
+// unsigned reduces x modulo a power of two, to the range from zero on.
+func unsigned(x *lazy.Tensor, base int) *lazy.Tensor { return x.Remainder(float32(base)) }
 
 // signed is like unsigned for the range of two's complement.
 func signed(x *lazy.Tensor, base int) *lazy.Tensor {
-	wraps, _ := splitAt(x.With(kernel.Plus, float32(base/2)), base)
-	return x.Sub(wraps.Scale(float32(base)))
+	half := float32(base / 2)
+	return unsigned(x.With(kernel.Plus, half), base).With(kernel.Minus, half)
 }
 
 // normalise is like fromLimbs for limbs that may have overflowed.
@@ -157,6 +159,9 @@ func mulIntegers(a, b *Array) *Array {
 		return integers(a.tensor().Mul(b.tensor()), bounds)
 	}
 	aHigh, aLow := a.limbs()
+	if b.bounds == (interval{limbBase, limbBase}) && b.rank() == 0 { // This is how programs shift.
+		return fromLimbs(signed(aLow, limbBase), graph().Full(0, a.shape()...), bounds)
+	}
 	bHigh, bLow := b.limbs()
 	high, low := mulLimbs(aLow, bLow)
 	_, first := mulLimbs(aHigh, bLow)
@@ -183,10 +188,13 @@ func difference(a, b *Array) *lazy.Tensor {
 func (a *Array) split(n int) (upper, lower *Array) {
 	base := 1 << n
 	upperBounds, lowerBounds := interval{a.bounds.low >> n, a.bounds.high >> n}, interval{0, base - 1}
-	quotient, rest := splitAt(a.tensor(), base)
-	if !a.hasLimbs() {
-		return integers(quotient, upperBounds), integers(rest, lowerBounds)
+	switch {
+	case !a.hasLimbs():
+		return integers(floorDiv(a.tensor(), base), upperBounds), integers(unsigned(a.tensor(), base), lowerBounds)
+	case n == limbBits:
+		return integers(a.parts[0], upperBounds), integers(a.parts[1], lowerBounds)
 	}
+	quotient, rest := splitAt(a.parts[0], base)
 	lowQuotient, lowRest := splitAt(a.parts[1], base)
 	low := rest.Scale(float32(limbBase / base)).Add(lowQuotient)
 	return fromLimbs(quotient, low, upperBounds), integers(lowRest, lowerBounds)
@@ -194,6 +202,9 @@ func (a *Array) split(n int) (upper, lower *Array) {
 
 // divMod returns the floored quotient and the remainder. As in NumPy, both are zero for a divisor of zero.
 func divMod(a, b *Array) (quotient, rest *Array) {
+	if n := b.bounds.low; b.rank() == 0 && n == b.bounds.high && n > 0 && n <= limbBase && n&(n-1) == 0 {
+		return a.split(bits.TrailingZeros(uint(n)))
+	}
 	if b.bounds.contains(interval{}) {
 		nonzero := b.NotEqual(0)
 		a, b = a.Mul(nonzero), Where(nonzero, b, 1)

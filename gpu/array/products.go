@@ -47,11 +47,13 @@ func (a *Array) MatMul(b *Array) *Array {
 	return a.then(func() *Array {
 		left, right := a.shape(), b.shape()
 		leftBatch, rightBatch := left[:max(len(left)-2, 0)], right[:max(len(right)-2, 0)]
-		broadcasts := abort.Catch(func() { host.Broadcast(leftBatch, rightBatch) }) == nil
+		broadcasts := len(rightBatch) == 0 || abort.Catch(func() { host.Broadcast(leftBatch, rightBatch) }) == nil
 		if len(left) == 0 || len(right) == 0 || left[len(left)-1] != right[len(rightBatch)] || !broadcasts {
 			abort.Errorf("cannot multiply shapes %v and %v", left, right)
 		}
 		switch {
+		case len(right) == 1 && len(left) <= 2 && a.wide == nil && b.wide == nil:
+			return bilinearFunc((*lazy.Tensor).MatVec).of(a, b, right[0])
 		case len(right) == 1:
 			return a.MatMul(b.ExpandDims(1)).Squeeze(-1)
 		case len(left) == 1:

@@ -17,8 +17,7 @@ func (a *Array) With(value Operand, index ...Index) *Array {
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
-		replace := func(_ *Array, part Operand) *Array { return toArray(part) }
-		return a.update(index, values, replace, (*Array).setRows)
+		return a.update(index, values, nil, (*Array).setRows)
 	})
 }
 
@@ -55,19 +54,25 @@ func (a *Array) AddAt(value Operand, index ...Index) *Array {
 	})
 }
 
-// update combines the selected elements with values: by onView if the index has no arrays, and otherwise by onRows.
+// update combines the selected elements with values: by onView if the index has no arrays, and otherwise by onRows. A
+// nil onView replaces them.
 func (a *Array) update(
 	index []Index, values *Array, onView binaryFunc, onRows func(table, numbers, rows *Array) *Array,
 ) *Array {
-	s := a.resolve(index)
+	var s selection
+	s.resolve(a, index)
 	shape := s.shape()
 	for values.rank() > len(shape) && values.shape()[0] == 1 {
 		values = values.Squeeze(0)
 	}
-	values = values.BroadcastTo(shape...)
+	if !slices.Equal(values.shape(), shape) {
+		values = values.BroadcastTo(shape...)
+	}
 	switch {
 	case count(values.shape()) == 0:
 		return a
+	case s.rows == nil && onView == nil:
+		return s.replaceView(a, values)
 	case s.rows == nil:
 		return s.replaceView(a, onView(s.view(a), values))
 	}

@@ -21,8 +21,12 @@ type selection struct {
 	place      int    // the axis of the result at which those of rows begin
 }
 
-func (a *Array) resolve(index []Index) *selection {
-	subscripts, shape := parseIndex(index), a.shape()
+// fewAxes is the number of axes for which a selection needs only one allocation.
+const fewAxes = 3
+
+// resolve fills an empty selection.
+func (s *selection) resolve(a *Array, index []Index) {
+	subscripts, shape := parseIndex(make([]subscript, 0, fewAxes+1), index), a.shape()
 	unnamed := len(shape)
 	for _, item := range subscripts {
 		unnamed -= axesOf(item)
@@ -30,14 +34,18 @@ func (a *Array) resolve(index []Index) *selection {
 	if unnamed < 0 {
 		abort.Errorf("the index names %d axes, but shape %v has %d", len(shape)-unnamed, shape, len(shape))
 	}
-	if i := slices.Index(subscripts, subscript(ellipsis{})); i < 0 {
+	if i := slices.IndexFunc(subscripts, isEllipsis); i < 0 {
 		subscripts = append(subscripts, ellipsis{})
-	} else if slices.Contains(subscripts[i+1:], subscript(ellipsis{})) {
+	} else if slices.ContainsFunc(subscripts[i+1:], isEllipsis) {
 		abort.Errorf(`an index can have only one "..."`)
 	}
 
-	s := &selection{}
-	var advanced []int // Beside an array, an integer counts as one too.
+	room := new(struct {
+		strides [fewAxes]lazy.Stride
+		shape   [fewAxes]int
+	})
+	s.strides, s.viewShape = room.strides[:0], room.shape[:0]
+	advanced := make([]int, 0, fewAxes) // Beside an array, an integer counts as one too.
 	for i, item := range subscripts {
 		rest := shape[len(s.strides):]
 		switch item := item.(type) {
@@ -59,7 +67,11 @@ func (a *Array) resolve(index []Index) *selection {
 	if s.rows != nil && slices.Equal(advanced, sequence(advanced[0], advanced[0]+len(advanced))) {
 		s.place = s.pickedAxes[0]
 	}
-	return s
+}
+
+func isEllipsis(item subscript) bool {
+	_, ok := item.(ellipsis)
+	return ok
 }
 
 // axesOf returns how many axes a subscript names.
@@ -118,6 +130,9 @@ func (a *Array) checkedPositions(n int) *Array {
 		abort.Errorf("positions must be integers, not %v; convert them with AsType(array.Int32)", a.dtype)
 	}
 	a = a.fitted(Int32, nil)
+	if (interval{0, n - 1}).contains(a.bounds) {
+		return a // The program's own array keeps what has been found out about it.
+	}
 	if valid := (interval{-n, n - 1}); a.Size() > 0 && !valid.contains(a.bounds) {
 		actual := a.actualBounds()
 		host.Index(int64(actual.low), n)
@@ -132,6 +147,9 @@ func (a *Array) checkedPositions(n int) *Array {
 
 // view applies the integers and slices.
 func (s *selection) view(a *Array) *Array {
+	if s.reversed == nil && a.wide == nil {
+		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.SliceAs(s.viewShape, 0, s.strides...) })
+	}
 	return s.flip(a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Slice(0, s.strides...) })).Reshape(s.viewShape...)
 }
 
@@ -144,15 +162,16 @@ func (s *selection) flip(a *Array) *Array {
 
 // replaceView returns a with other elements in the place of its view.
 func (s *selection) replaceView(a, view *Array) *Array {
-	var shape []int
-	for _, stride := range s.strides {
-		shape = append(shape, stride.Count)
+	shape := make([]int, len(s.strides))
+	for i, stride := range s.strides {
+		shape[i] = stride.Count
 	}
 	part := s.flip(view.Reshape(shape...))
 	if slices.Equal(shape, a.shape()) {
 		return part
 	}
-	return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].Replace(s.strides, t[1]) }, a, part)
+	strides := s.strides
+	return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].Replace(strides, t[1]) }, a, part)
 }
 
 // shape returns the shape of the selected elements.

@@ -14,7 +14,7 @@ func count(shape []int) int { return host.Count(shape) }
 
 // replaced returns a shape that has the given lengths in the place of one axis.
 func replaced(shape []int, axis int, lengths ...int) []int {
-	return slices.Concat(shape[:axis], lengths, shape[axis+1:])
+	return lazy.Replaced(shape, axis, lengths...)
 }
 
 // sequence returns the numbers from start up to end.
@@ -132,8 +132,14 @@ func (a *Array) Roll(axis, shift int) *Array {
 // Pad adds zeros before and after the elements of an axis.
 func (a *Array) Pad(axis, before, after int) *Array {
 	return a.then(func() *Array {
-		zeros := func(n int) *Array { return Full(false, replaced(a.shape(), a.axis(axis), n)...) }
-		return Concat(axis, zeros(before), a, zeros(after))
+		axis := a.axis(axis)
+		zeros := func(n int) *lazy.Tensor { return graph().Full(0, replaced(a.shape(), axis, n)...) }
+		if a.wide != nil {
+			return Concat(axis, booleans(zeros(before)), a, booleans(zeros(after)))
+		}
+		padded := a.each(func(t *lazy.Tensor) *lazy.Tensor { return lazy.Concat(axis, zeros(before), t, zeros(after)) })
+		padded.bounds = a.bounds.union(interval{})
+		return padded
 	})
 }
 
@@ -156,13 +162,18 @@ func Concat(axis int, arrays ...*Array) *Array {
 // Stack joins arrays of one shape along a new axis.
 func Stack(axis int, arrays ...*Array) *Array {
 	return try(func() *Array {
-		rows := make([]*Array, len(arrays))
-		for i, a := range arrays {
+		if len(arrays) == 0 {
+			abort.Errorf("there are no arrays to join")
+		}
+		for _, a := range arrays {
 			if !slices.Equal(arrays[0].shape(), a.shape()) {
 				abort.Errorf("cannot stack shapes %v and %v", arrays[0].shape(), a.shape())
 			}
-			rows[i] = a.ExpandDims(0)
 		}
-		return Concat(0, rows...).MoveAxis(0, axis)
+		stacked := merge(func(parts []*lazy.Tensor) *lazy.Tensor { return lazy.Stack(parts...) }, arrays...)
+		if axis == 0 {
+			return stacked
+		}
+		return stacked.MoveAxis(0, axis)
 	})
 }

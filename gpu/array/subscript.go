@@ -45,11 +45,12 @@ func (s span) resolve(n int) lazy.Stride {
 	return lazy.Stride{Start: last - (selected-1)*step, Count: selected, Step: step}
 }
 
-func parseIndex(index []Index) (subscripts []subscript) {
-	for _, item := range index {
-		switch item := item.(type) {
-		case span:
-			subscripts = append(subscripts, item)
+// parseIndex appends the subscripts of an index.
+func parseIndex(subscripts []subscript, index []Index) []subscript {
+	for _, given := range index {
+		switch item := given.(type) {
+		case span, int:
+			subscripts = append(subscripts, given)
 		case *Array:
 			subscripts = append(subscripts, toArray(item))
 		case string:

@@ -5,7 +5,6 @@ import (
 
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/machine"
-	"idlemesh/gpu/kernel"
 )
 
 // Concat joins tensors along an axis. The result is row-major.
@@ -65,17 +64,11 @@ func (g *Graph) join(n *node) {
 			c.Dst = dst
 			m.Queue(&c, cost)
 		case part.isDense:
-			copyDense(m, dst, g.take(part), part.len)
+			m.CopyDense(dst, g.take(part), part.len)
 		default:
 			m.Store(out.Window(start, part.shape), g.take(part))
 		}
 		m.Collect(mark)
 		start += part.len
 	}
-}
-
-// copyDense copies the count elements of a dense tensor.
-func copyDense(m *machine.Machine, dst kernel.Operand, v *machine.Value, count int) {
-	c := kernel.Command{Op: kernel.Copy, Dst: dst, A: m.Address(v), M: 1, N: uint32(count)}
-	m.Queue(&c, kernel.Cost{FLOP: uint64(count), Bytes: 2 * wordBytes * uint64(count)})
 }

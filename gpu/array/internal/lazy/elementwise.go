@@ -40,6 +40,9 @@ func (op *operation) number() float32 {
 // Full returns a tensor that repeats one number. It takes no memory, because the number goes into its readers'
 // commands.
 func (g *Graph) Full(x float32, shape ...int) *Tensor {
+	if math.Float32bits(x) == 0 {
+		return g.repeat(g.zero, shape)
+	}
 	return g.repeat(&operation{code: kernel.Constant(x)}, shape)
 }
 
@@ -69,16 +72,42 @@ func (g *Graph) elementwise(op *operation, inputs ...*Tensor) *Tensor {
 
 // Apply returns f(t) for a unary function of the expression kernel.
 func (t *Tensor) Apply(f kernel.Function) *Tensor {
+	if t.isConstant() && f == kernel.Floor && isOrdinary(t.op.number()) {
+		return t.graph.Full(float32(math.Floor(float64(t.op.number()))), t.shape...)
+	}
 	return t.graph.elementwise(&t.graph.instructions[kernel.OpUnary+byte(f)], t)
 }
 
 // Combine returns f(t, u) for a binary function of the expression kernel, with broadcasting.
 func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor {
+	if t.isConstant() && u.isConstant() {
+		if x, ok := fold(f, t.op.number(), u.op.number()); ok {
+			return t.graph.Full(x, array.Broadcast(t.shape, u.shape)...)
+		}
+	}
 	if t == u { // With a single reader, t can still be fused.
 		return t.graph.elementwise(&operation{top.Combine(f, top), 2, 1}, t)
 	}
 	return t.graph.elementwise(&t.graph.instructions[kernel.OpBinary+byte(f)], t, u)
 }
+
+// fold computes a binary function of two constants as the kernel would, if it can. The result then needs no operand.
+func fold(f kernel.Function, x, y float32) (result float32, ok bool) {
+	switch f {
+	case kernel.Plus:
+		result = x + y
+	case kernel.Minus:
+		result = x - y
+	case kernel.Times:
+		result = x * y
+	default:
+		return 0, false
+	}
+	return result, isOrdinary(result)
+}
+
+// isOrdinary reports whether x is not NaN, whose bits depend on the processor.
+func isOrdinary(x float32) bool { return !math.IsNaN(float64(x)) }
 
 // In the code of an operation, top stands for its only input, and again for a copy of it on top of that.
 const (
@@ -86,9 +115,13 @@ const (
 	again             = kernel.Expr(rune(kernel.OpDup))
 )
 
-// Remainder returns t - floor(t·inverse)·divisor. As one operation it reads t once, so t can still be fused.
-func (t *Tensor) Remainder(divisor, inverse float32) *Tensor {
-	multiple := again.Mul(kernel.Constant(inverse)).Apply(kernel.Floor).Mul(kernel.Constant(divisor))
+// Remainder returns t - floor(t/divisor)·divisor for a power of two. As one operation it reads t once, so t can still
+// be fused.
+func (t *Tensor) Remainder(divisor float32) *Tensor {
+	if t.isConstant() {
+		return t.Sub(t.Scale(1 / divisor).Apply(kernel.Floor).Scale(divisor))
+	}
+	multiple := again.Mul(kernel.Constant(1 / divisor)).Apply(kernel.Floor).Mul(kernel.Constant(divisor))
 	return t.graph.elementwise(&operation{top.Sub(multiple), 3, 3 + kernel.ExpFLOP}, t)
 }
 

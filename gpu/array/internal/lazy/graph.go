@@ -16,6 +16,7 @@ import (
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
 )
 
 const (
@@ -33,6 +34,7 @@ type Graph struct {
 	current []int // the shape of the result that is being allocated
 
 	instructions []operation // by opcode, so that most elementwise operations need no allocation
+	zero         *operation  // the commonest constant
 
 	pending  []*node          // in the order of their creation, so that a node follows its inputs
 	resident []*node          // computed, and reachable at the last collection
@@ -103,7 +105,7 @@ func New(device machine.Device, target machine.Target) *Graph {
 	m := machine.New(device)
 	m.Target = target
 	m.DropsOutgrown = true
-	return &Graph{machine: m, instructions: newInstructions()}
+	return &Graph{machine: m, instructions: newInstructions(), zero: &operation{code: kernel.Constant(0)}}
 }
 
 // Shape returns the lengths of the axes. The caller must not modify them.

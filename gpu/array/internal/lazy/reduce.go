@@ -29,7 +29,7 @@ func (t *Tensor) Reduce(f kernel.Function, axis int) *Tensor {
 		return t.reduceOnce(f, axis)
 	}
 	block := blockLength(n, reduceBlock)
-	partial := t.inBlocks(axis, block).reduceOnce(f, axis+1).Reshape(replaced(t.Shape(), axis, n/block)...)
+	partial := t.inBlocks(axis, block).reduceOnce(f, axis+1).Reshape(Replaced(t.Shape(), axis, n/block)...)
 	if rest := n % block; rest > 0 {
 		partial = Concat(axis, partial, t.Range(axis, n-rest, n).reduceOnce(f, axis))
 	}
@@ -49,23 +49,36 @@ func blockLength(n, limit int) int {
 // inBlocks splits an axis into the number of whole blocks and their length.
 func (t *Tensor) inBlocks(axis, length int) *Tensor {
 	count := t.Shape()[axis] / length
-	return t.Range(axis, 0, count*length).Reshape(replaced(t.Shape(), axis, count, length)...)
+	return t.Range(axis, 0, count*length).Reshape(Replaced(t.Shape(), axis, count, length)...)
 }
 
-// replaced returns a shape that has the given lengths in the place of one axis.
-func replaced(shape []int, axis int, lengths ...int) []int {
-	return slices.Concat(shape[:axis], lengths, shape[axis+1:])
+// Replaced returns a shape that has the given lengths in the place of one axis.
+func Replaced(shape []int, axis int, lengths ...int) []int {
+	result := make([]int, len(shape)-1+len(lengths))
+	copy(result, shape[:axis])
+	copy(result[axis:], lengths)
+	copy(result[axis+len(lengths):], shape[axis+1:])
+	return result
 }
 
 func (t *Tensor) reduceOnce(f kernel.Function, axis int) *Tensor {
 	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value {
+		if in[0].IsDense() {
+			return reduceDense(m, f, in[0], axis)
+		}
 		order := layoutOf(in[0])
-		x, at := order.enter(in[0]), slices.Index(order, axis)
-		c := kernel.Command{Op: kernel.Reduce, Params: [10]uint32{kernel.ReduceFunction: f},
-			M: uint32(array.Count(x.Shape[:at])), N: uint32(x.Shape[at]), K: uint32(array.Count(x.Shape[at+1:]))}
-		return order.leave(m.Launch(c, replaced(x.Shape, at, 1), x))
+		return order.leave(reduceDense(m, f, m.Dense(order.enter(in[0])), slices.Index(order, axis)))
 	}
-	return t.graph.computeHeavy(replaced(t.Shape(), axis, 1), t.Len(), compute, t)
+	return t.graph.computeHeavy(Replaced(t.Shape(), axis, 1), t.Len(), compute, t)
+}
+
+func reduceDense(m *machine.Machine, f kernel.Function, x *machine.Value, axis int) *machine.Value {
+	outer, n, inner := array.Count(x.Shape[:axis]), x.Shape[axis], array.Count(x.Shape[axis+1:])
+	out := m.Empty(array.Float32, Replaced(x.Shape, axis, 1)...)
+	c := kernel.Command{Op: kernel.Reduce, Dst: m.Address(out), A: m.Address(x),
+		M: uint32(outer), N: uint32(n), K: uint32(inner), Params: [10]uint32{kernel.ReduceFunction: f}}
+	m.Queue(&c, kernel.Cost{FLOP: uint64(outer * n * inner), Bytes: uint64(wordBytes * outer * (n + 1) * inner)})
+	return out
 }
 
 // MatMul multiplies the matrices in the last two axes, and broadcasts over the others.
@@ -89,6 +102,22 @@ func (t *Tensor) MatMul(u *Tensor) *Tensor {
 	}
 	work := array.Count(shape) * (1 + 2*depth/flopPerElement)
 	return t.graph.computeHeavy(shape, work, compute, t, u)
+}
+
+// MatVec is like MatMul for a vector u, and a matrix or a vector t. The result lacks the axes that they would get.
+func (t *Tensor) MatVec(u *Tensor) *Tensor {
+	shape, depth := t.shape[:len(t.shape)-1], u.len
+	rows := array.Count(shape)
+	if depth == 0 || depth > productBlock {
+		return t.Reshape(rows, depth).MatMul(u.Reshape(depth, 1)).Reshape(shape...)
+	}
+	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value {
+		if len(shape) == 0 {
+			return m.MatVec(in[0].Unsqueeze(0), in[1], shape)
+		}
+		return m.MatVec(in[0], in[1], shape)
+	}
+	return t.graph.computeHeavy(shape, t.len, compute, t, u)
 }
 
 // matMulInBlocks computes a small product with a long inner axis as a batch of partial products (split-K).

@@ -99,7 +99,7 @@ func detached(m *machine.Machine, v *machine.Value, count int) *machine.Value {
 	}
 	if v.IsDense() {
 		out := m.Empty(array.Float32, v.Shape...)
-		copyDense(m, m.Address(out), v, count)
+		m.CopyDense(m.Address(out), v, count)
 		return out
 	}
 	order := layoutOf(v)
@@ -108,7 +108,9 @@ func detached(m *machine.Machine, v *machine.Value, count int) *machine.Value {
 
 func slice(v *machine.Value, axis int, strides []Stride) *machine.Value {
 	for i, s := range strides {
-		v = v.Slice(axis+i, s.Start, s.Count, s.Step)
+		if s.Count < v.Shape[axis+i] {
+			v = v.Slice(axis+i, s.Start, s.Count, s.Step)
+		}
 	}
 	return v
 }
@@ -124,6 +126,11 @@ func (t *Tensor) Replace(strides []Stride, part *Tensor) *Tensor {
 		return t
 	}
 	return t.graph.compute(t.Shape(), func(m *machine.Machine, in []*machine.Value) *machine.Value {
+		if in[0].IsDense() {
+			out := writable(m, in[0], in[1])
+			m.Store(slice(out, 0, strides), in[1])
+			return out
+		}
 		order := layoutOf(in[0])
 		out := order.leave(writable(m, order.enter(in[0]), in[1]))
 		m.Store(order.enter(slice(out, 0, strides)), order.enter(in[1]))

@@ -71,3 +71,26 @@ func (m *Machine) Queue(c *kernel.Command, cost kernel.Cost) {
 	m.makeRoom(1, cost)
 	m.pending = append(m.pending, *c)
 }
+
+// CopyDense copies the count elements of a dense tensor.
+func (m *Machine) CopyDense(dst kernel.Operand, v *Value, count int) {
+	c := kernel.Command{Op: kernel.Copy, Dst: dst, A: m.operand(v), M: 1, N: uint32(count)}
+	m.Queue(&c, kernel.Cost{Bytes: 2 * 4 * uint64(count)})
+}
+
+// MatVec multiplies a matrix by a vector, neither of which is empty. The result has the given shape.
+func (m *Machine) MatVec(a, x *Value, shape []int) *Value {
+	a, x = m.Matrix(a), m.Dense(x)
+	rows, depth := uint64(a.Shape[0]), uint64(a.Shape[1])
+	out := m.Empty(a.Type, shape...)
+	// The kernel computes the transposed product, because it is fastest for a single row.
+	c := kernel.Command{Op: kernel.Gemm, Dst: m.operand(out), A: m.operand(x), B: m.operand(a),
+		M: 1, N: uint32(rows), K: uint32(depth)}
+	ld, transposed, _ := a.leadingDimension()
+	c.Params[kernel.GemmLeadB] = uint32(ld)
+	if !transposed {
+		c.Flags = kernel.TransB
+	}
+	m.emit(c)
+	return out
+}

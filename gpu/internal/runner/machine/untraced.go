@@ -61,6 +61,10 @@ func (m *Machine) Emit(c kernel.Command, operands ...*Value) {
 
 // Store copies src to dst, which has the same shape and is a slice of a tensor from Empty or Writable.
 func (m *Machine) Store(dst, src *Value) {
+	if dst.IsDense() && src.IsDense() {
+		m.CopyDense(m.operand(dst), src, src.Len())
+		return
+	}
 	shape, strides := array.Coalesce(dst.Shape, dst.strides, src.strides)
 	to, from := strides[0], strides[1]
 	// The kernel copies a matrix with dense rows. Those come from the last axis, or else have one element each.
