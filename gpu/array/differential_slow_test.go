@@ -38,10 +38,12 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 		name := func(i int) string { return filepath.Join(dir, fmt.Sprint(p, "-", i)) }
 		first, notices := interpret(t, steps)
 		for i, result := range first {
+			var err error
+			notices[i] += noticesOf(t, func() { err = result.Save(name(i) + ".npy") })
 			if notices[i] != "" {
 				writeFile(t, name(i)+".notice", []byte(notices[i]))
 			}
-			if err := result.Save(name(i) + ".npy"); err != nil {
+			if err != nil {
 				if strings.Contains(err.Error(), "runtime error") {
 					t.Errorf("program %d, step %d: %v", p, i, err)
 				}

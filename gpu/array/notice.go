@@ -17,6 +17,7 @@ const (
 	wrapNotice noticeKind = iota
 	roundingNotice
 	rangeNotice
+	infinityNotice
 	booleanNotice
 	oneHotNotice
 	noticeKinds
@@ -40,6 +41,22 @@ func noticeAbout(path, text string) { fmt.Fprintf(os.Stderr, "array: %s %s\n", p
 func noticeBooleans() {
 	notice(booleanNotice, "NumPy refuses this for booleans, which count as 0 and 1 here; use Not or NotEqual for "+
 		"logic, or convert with AsType")
+}
+
+// noticeInfinities gives a notice if a program reads an infinite float32, which may be finite in NumPy's float64.
+// Looking at each operation's result instead would need a wait for each.
+func noticeInfinities(elements []float32) {
+	const exponentAndFraction, infinity = 1<<31 - 1, 0xff << 23
+	if hasNoticed(infinityNotice) {
+		return
+	}
+	for _, bits := range reinterpret[uint32](elements) {
+		if bits&exponentAndFraction == infinity {
+			notice(infinityNotice, "an element is infinite; unless you expect that, a result has exceeded 3.4e38, the "+
+				"limit of float32, so scale it or convert with Widen(array.Float64)")
+			return
+		}
+	}
 }
 
 // toFloat32 rounds a number, and gives a notice if that makes it infinite or zero.

@@ -247,5 +247,6 @@ func (a *Array) readBytes(start int, buffer []float32) []byte {
 		return reinterpret[byte](readWide[uint64](a, start, len(buffer)))
 	}
 	a.tensor().Read(start, buffer)
+	noticeInfinities(buffer)
 	return reinterpret[byte](buffer)
 }

@@ -85,6 +85,9 @@ func (a *Array) readPart(part, start, n int) []float32 {
 	abort.On(a.Err())
 	elements := make([]float32, n)
 	a.parts[part].Read(start, elements)
+	if !a.dtype.isWhole() {
+		noticeInfinities(elements)
+	}
 	return elements
 }
 

@@ -79,6 +79,8 @@ func TestNotices(t *testing.T) {
 		{func() *array.Array { return load(t, npyFile("<f8", "False", "()", []float64{1e300})) }, "Load: 1e+300 is beyond"},
 		{func() *array.Array { return vector(1e-300) }, "the range of float32, and becomes 0"},
 		{func() *array.Array { return vector(0, math.Inf(1), math.NaN()) }, ""},
+		{func() *array.Array { return vector(must(vector(100).Exp().Item())) }, "Item: an element is infinite"},
+		{func() *array.Array { return vector(must(vector(88).Exp().Item())) }, ""},
 		{func() *array.Array { return mask.Sub(mask) }, "Sub: NumPy refuses this for booleans"},
 		{func() *array.Array { return mask.Sub(1) }, ""},
 		{func() *array.Array { return vector(0, -1).OneHot(2) }, "gives a row of zeros"},

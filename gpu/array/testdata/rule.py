@@ -203,6 +203,6 @@ def judge(name, args, has_wide_operand, have, notice):
         return f"wrong {kind}", f"{have[~right][:4]}, want {want[~right][:4]}"
     if breaks_order(name, args, have):
         return "wrong order", ""
-    if have.dtype.kind == "f" and (np.isinf(have) & np.isfinite(want)).any():
-        return "infinite beyond float32", None
+    if have.dtype.kind in "fc" and (np.isinf(have) & np.isfinite(want)).any():
+        return ("noticed", None) if "is infinite" in notice else ("silently infinite", "")
     return "right", None

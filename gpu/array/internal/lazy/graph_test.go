@@ -76,6 +76,37 @@ func TestChainIsOneCommandInPlace(t *testing.T) {
 	}
 }
 
+func TestSmallExpressionsAreComputedInTheirPlaceWithoutACollection(t *testing.T) {
+	g, d := newGraph(t)
+	x := g.Upload([]float32{1, 2, 3, 4}, 2, 2)
+	a, b := x.SliceAs([]int{2}, 0, Stride{0, 1, 1}), x.SliceAs([]int{2}, 0, Stride{1, 1, 1})
+	have := make([]float32, 4)
+	Stack(b.Sub(a).Scale(10), a.Mul(b).Remainder(2)).Read(0, have)
+	if want := []float32{20, 20, 1, 0}; !slices.Equal(have, want) {
+		t.Errorf("the result is %v, want %v", have, want)
+	}
+	if want := []kernel.Op{kernel.Expression, kernel.Expression}; !slices.Equal(d.commands, want) {
+		t.Errorf("the commands are %v, want %v", d.commands, want)
+	}
+}
+
+func TestTemporariesThatTheProgramKeepsAreComputedOnlyOnceMore(t *testing.T) {
+	const n = 3 * maxPendingNodes
+	g, d := newGraph(t)
+	steps := []*Tensor{g.Upload([]float32{0}, 1)}
+	for i := range n {
+		steps = append(steps, steps[i].With(kernel.Plus, 1))
+	}
+	for i, step := range slices.Backward(steps) {
+		if have := first(step); have != float32(i) {
+			t.Fatalf("step %d has the value %v", i, have)
+		}
+	}
+	if len(d.commands) > 2*n {
+		t.Errorf("%d operations took %d commands", n, len(d.commands))
+	}
+}
+
 func TestReachableViewKeepsItsElements(t *testing.T) {
 	g, _ := newGraph(t)
 	x := g.Upload(slices.Repeat([]float32{3}, large), large)
