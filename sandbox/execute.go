@@ -24,6 +24,7 @@ type runSession struct {
 	h             Host
 	limits        Limits
 	out           outputs
+	spill         spillFile
 	began         time.Time
 	grace         time.Duration
 	sent          chan struct{} // closed once the Start frame has been sent
@@ -129,6 +130,12 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 		r.timeLimit = r.began.Add(s.Timeout())
 		r.lastSaveBy = r.timeLimit.Add(p.cfg.Grace + MaxStepWait + max(MaxStepWait, 2*s.Timeout()))
 	}
+	r.spill = p.cfg.newSpillFile(s.Limits)
+	defer func() {
+		if err := r.spill.close(); err != nil {
+			p.cfg.Log.Warn("cannot remove the spilled files of a run", "err", err)
+		}
+	}()
 	w.add(r)
 	defer r.out.abandon()
 	r.killAfter(TimedOut, s.Timeout()+p.cfg.Grace)
@@ -262,6 +269,11 @@ func (r *runSession) handle(f frame.Frame) error {
 		if err == nil && w.Name == Snapshot {
 			r.extendForSnapshot(w.End)
 		}
+	case frame.TypeSpill:
+		var page frame.Spill
+		if err = f.Into(&page); err == nil && !aborted {
+			err = r.spill.write(page)
+		}
 	case frame.TypeEvent:
 		var e Event
 		if err = f.Into(&e); err == nil && !aborted {
@@ -315,12 +327,15 @@ func (r *runSession) read(f frame.Frame, aborted bool) error {
 
 // readBlob returns bytes that are valid until the next call.
 func (r *runSession) readBlob(q frame.Read) ([]byte, error) {
+	r.buffer = slices.Grow(r.buffer[:0], int(q.N))
+	buf := r.buffer[:q.N]
+	if q.Spilled {
+		return r.spill.read(q, buf)
+	}
 	b, err := r.h.Open(q.Blob)
 	if err != nil {
 		return nil, err
 	}
-	r.buffer = slices.Grow(r.buffer[:0], int(q.N))
-	buf := r.buffer[:q.N]
 	n, err := b.ReadAt(buf, q.Offset)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err

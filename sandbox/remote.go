@@ -310,7 +310,7 @@ func (m *mailbox) accept(f frame.Frame) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch f.Type {
-	case frame.TypeWrite, frame.TypeEvent:
+	case frame.TypeWrite, frame.TypeSpill, frame.TypeEvent:
 		if m.bytes += cost(f); m.bytes > frame.Window {
 			return fmt.Errorf("%w: run %d exceeded its flow-control window", errProtocol, f.Run)
 		}
@@ -396,7 +396,7 @@ func (m *mailbox) handled(f frame.Frame) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch f.Type {
-	case frame.TypeWrite, frame.TypeEvent:
+	case frame.TypeWrite, frame.TypeSpill, frame.TypeEvent:
 		m.bytes -= cost(f)
 	case frame.TypeRead:
 		m.reads--

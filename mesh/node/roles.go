@@ -56,7 +56,7 @@ func (n *Node) openChecker() error {
 		pool := sandbox.NewPool(sandbox.Config{
 			Start: n.cfg.Workers.Start, Device: device, CPUMemory: n.cfg.CheckMemory, Dir: filepath.Join(n.cfg.Dir, dir),
 			Memory: max(n.cfg.Workers.Memory, 2<<30), Spares: -1, Slots: 2, Log: n.cfg.Log,
-			Release: n.cfg.Workers.Release,
+			Release: n.cfg.Workers.Release, Space: n.blobs.Space,
 		})
 		n.runs = append(n.runs, pool.Run)
 		return pool
@@ -115,6 +115,7 @@ func (n *Node) openAuditor() error {
 	if w.Log == nil {
 		w.Log = n.cfg.Log
 	}
+	w.Space = n.blobs.Space
 	pool := sandbox.NewPool(w)
 	a, err := auditor.New(auditor.Config{Key: n.key, Mesh: n.mesh.Value, Blobs: n.blobs, Pool: pool, Log: n.cfg.Log})
 	if err != nil {
@@ -149,6 +150,7 @@ func (n *Node) openProvider() (err error) {
 	if w.Log == nil {
 		w.Log = n.cfg.Log
 	}
+	w.Space = n.blobs.Space
 	n.pool = sandbox.NewPool(w)
 	post := func(ctx context.Context, e record.Entry) error {
 		_, err := n.author.Append(ctx, e)

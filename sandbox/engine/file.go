@@ -215,7 +215,10 @@ func (o *openFile) Pread(p []byte, off int64) (int, esys.Errno) {
 	case off < 0:
 		return 0, esys.EINVAL
 	case o.node.in == nil:
-		n := o.node.readAt(p, off)
+		n, err := o.node.readAt(p, off)
+		if err != nil {
+			return 0, esys.EIO
+		}
 		o.fs.run.sys.moved += uint64(n)
 		return n, 0
 	case off >= o.node.size:

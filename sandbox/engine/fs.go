@@ -36,6 +36,7 @@ type fileSystem struct {
 	open   int
 	held   uint64 // bytes allocated for file contents
 	cache  blockCache
+	pages  pageCache
 	fds    []*descriptor // indexed by descriptor number; nil entries are free
 	legacy *legacy       // nil unless the run uses wazero's WASI
 	// These two fields give the snapshot code indirect access to wazero's private descriptor table. The first is the
@@ -48,6 +49,7 @@ type fileSystem struct {
 func newFileSystem(r *run) (*fileSystem, error) {
 	f := &fileSystem{run: r, cache: blockCache{host: r.host, blobs: map[string]*blob{}}}
 	f.cache.cachesAtOnce = r.recorder != nil
+	f.pages.store, _ = r.rawHost.(SpillStore)
 	tmp := uint64(maxTmp)
 	f.root = f.dir(nil, nil)
 	in := f.dir(f.root, nil)
@@ -259,7 +261,8 @@ func (n *node) utimens(atime, mtime int64) esys.Errno {
 	return 0
 }
 
-// deliver writes every file under /out to h, in path order.
+// deliver writes every file under /out to h, in path order. It frees what it has written, so that the node's disk does
+// not hold a spilled file twice.
 func (f *fileSystem) deliver(h sandbox.Host) error {
 	const batch = 4 * chunk // Each write wakes the agent.
 	var buf []byte
@@ -274,8 +277,15 @@ func (f *fileSystem) deliver(h sandbox.Host) error {
 		}
 		buf = slices.Grow(buf[:0], int(min(batch, n.size)))[:min(batch, n.size)]
 		for off := int64(0); off < n.size; off += batch {
-			if _, err := w.Write(buf[:n.readAt(buf, off)]); err != nil {
+			length, err := n.readAt(buf, off)
+			if err != nil {
 				return err
+			}
+			if _, err := w.Write(buf[:length]); err != nil {
+				return err
+			}
+			for at := off; at < off+int64(length); at += chunk {
+				n.drop(int(at / chunk))
 			}
 		}
 		if err := f.run.copyAppended(w, appended[n.ino]); err != nil {

@@ -144,7 +144,11 @@ var emptyChunk [chunk]byte
 
 // copyTo writes a file's contents, chunk by chunk.
 func (n *node) copyTo(w io.Writer) error {
-	for i, c := range n.chunks {
+	for i := range n.chunks {
+		c, err := n.readableChunk(i)
+		if err != nil {
+			return err
+		}
 		size := int(min(chunk, n.size-int64(i)*chunk))
 		if len(c) < size {
 			c = append(append(make([]byte, 0, size), c...), emptyChunk[len(c):size]...)

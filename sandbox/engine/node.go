@@ -5,9 +5,11 @@ import (
 	"slices"
 
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/frame"
 )
 
-const chunk = 64 << 10
+// chunk is the size in bytes of the pieces in which a file is kept.
+const chunk = frame.Page
 
 // perNode is the quota in bytes that each file or directory uses in addition to its contents.
 const perNode = 512
@@ -22,7 +24,9 @@ type node struct {
 
 	size int64
 	// chunks holds the file's contents. A chunk may be nil or short, and its missing bytes read as zeros.
-	chunks   [][]byte
+	chunks [][]byte
+	// pages holds the chunks that have been spilled, by their index. Their entries in chunks are nil.
+	pages    map[int]*spilledPage
 	opens    int
 	prefix   int  // length of a writable directory's path, including a trailing slash
 	unlinked bool // unlinked; freed when its last descriptor is closed
@@ -71,17 +75,73 @@ func (n *node) writeAt(p []byte, off int64) bool {
 	for len(p) > 0 {
 		i, at := int(off/chunk), int(off%chunk)
 		m := min(len(p), chunk-at)
-		if !n.fit(i, at+m) {
+		c, ok := n.writableChunk(i, at+m)
+		if !ok {
 			return false
 		}
-		copy(n.chunks[i][at:], p[:m])
+		copy(c[at:], p[:m])
 		p, off = p[m:], off+int64(m)
 	}
 	return true
 }
 
-// fit makes chunk i at least size bytes long.
-func (n *node) fit(i, size int) bool {
+// writableChunk returns chunk i with at least size bytes. It spills a chunk for which the engine has no memory.
+func (n *node) writableChunk(i, size int) ([]byte, bool) {
+	if n.pages[i] == nil && n.growInMemory(i, size) {
+		return n.chunks[i], true
+	}
+	f := n.area.fs
+	if f.pages.store == nil {
+		f.run.constrained = true
+		f.full("the node's memory for files", f.run.eng.cfg.Files)
+		f.run.endOnShortage(
+			"the node has only " + decimal(f.run.eng.cfg.Files) + " bytes of memory for files; write less at once")
+		return nil, false
+	}
+	p, err := n.spill(i)
+	if err != nil {
+		return nil, false
+	}
+	p.setLength(max(len(p.data), size))
+	return p.data, true
+}
+
+// spill moves chunk i to a page unless it is in one, and makes that page resident. An error has aborted the run.
+func (n *node) spill(i int) (*spilledPage, error) {
+	f := n.area.fs
+	if n.pages == nil {
+		n.pages = map[int]*spilledPage{}
+	}
+	if n.pages[i] == nil {
+		n.pages[i] = f.pages.newPage()
+	}
+	p := n.pages[i]
+	if err := f.pages.load(p); err != nil {
+		return nil, f.run.abort(err)
+	}
+	if c := n.chunks[i]; c != nil {
+		// A page holds nothing beyond the end of its file, so the store needs no more room than the quotas allow.
+		p.setLength(int(min(int64(len(c)), n.size-int64(i)*chunk)))
+		copy(p.data, c)
+		n.freeMemory(i)
+	}
+	return p, nil
+}
+
+// readableChunk returns chunk i, which is valid until the next access to a file. An error has aborted the run.
+func (n *node) readableChunk(i int) ([]byte, error) {
+	if n.pages[i] == nil {
+		return n.chunks[i], nil
+	}
+	p, err := n.spill(i)
+	if err != nil {
+		return nil, err
+	}
+	return p.data, nil
+}
+
+// growInMemory makes chunk i at least size bytes long, and reports whether the engine had the memory.
+func (n *node) growInMemory(i, size int) bool {
 	c := n.chunks[i]
 	if len(c) >= size {
 		return true
@@ -91,10 +151,6 @@ func (n *node) fit(i, size int) bool {
 		to *= 2
 	}
 	if !n.area.fs.run.eng.reserve(uint64(to - len(c))) {
-		r := n.area.fs.run
-		r.constrained = true
-		n.area.fs.full("the node's memory for files", r.eng.cfg.Files)
-		r.endOnShortage("the node has only " + decimal(r.eng.cfg.Files) + " bytes of memory for files; write less at once")
 		return false
 	}
 	grown := make([]byte, to)
@@ -104,22 +160,26 @@ func (n *node) fit(i, size int) bool {
 	return true
 }
 
-func (n *node) readAt(p []byte, off int64) int {
+func (n *node) readAt(p []byte, off int64) (int, error) {
 	if off >= n.size {
-		return 0
+		return 0, nil
 	}
 	p = p[:min(int64(len(p)), n.size-off)]
 	for q := p; len(q) > 0; {
 		at := int(off % chunk)
 		m := min(len(q), chunk-at)
+		c, err := n.readableChunk(int(off / chunk))
+		if err != nil {
+			return 0, err
+		}
 		var got int
-		if c := n.chunks[off/chunk]; at < len(c) {
+		if at < len(c) {
 			got = copy(q[:m], c[at:])
 		}
 		clear(q[got:m])
 		q, off = q[m:], off+int64(m)
 	}
-	return len(p)
+	return len(p), nil
 }
 
 // resize sets the file size and adjusts the quota. Truncated data reads as zeros if the file grows again.
@@ -141,14 +201,42 @@ func (n *node) resize(size int64) bool {
 	} else {
 		n.chunks = append(n.chunks, make([][]byte, count-len(n.chunks))...)
 	}
-	if at := int(size % chunk); at > 0 && at < len(n.chunks[count-1]) {
-		clear(n.chunks[count-1][at:])
-	}
+	shrinks := size < n.size
 	n.size = size
+	if at := int(size % chunk); at > 0 && shrinks {
+		return n.truncateChunk(count-1, at)
+	}
 	return true
 }
 
+// truncateChunk discards what chunk i holds beyond length. If it returns false, the run has been aborted.
+func (n *node) truncateChunk(i, length int) bool {
+	if n.pages[i] == nil {
+		clear(n.chunks[i][min(length, len(n.chunks[i])):])
+		return true
+	}
+	p, err := n.spill(i)
+	if err != nil {
+		return false
+	}
+	p.setLength(min(len(p.data), length))
+	return true
+}
+
+// drop frees chunk i, wherever it is.
 func (n *node) drop(i int) {
+	n.freeMemory(i)
+	p := n.pages[i]
+	if p == nil {
+		return
+	}
+	delete(n.pages, i)
+	if err := n.area.fs.pages.discard(p); err != nil {
+		n.area.fs.run.abort(err)
+	}
+}
+
+func (n *node) freeMemory(i int) {
 	held := uint64(len(n.chunks[i]))
 	n.area.fs.held -= held
 	n.area.fs.run.eng.files.Add(-held)

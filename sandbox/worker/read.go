@@ -57,8 +57,8 @@ func (b blob) ReadRange(p []byte, off int64) error {
 	return err
 }
 
-func (b blob) fill(part []byte, c chunk) error {
-	defer b.recycle(c.data)
+func (r *remote) fill(part []byte, c chunk) error {
+	defer r.recycle(c.data)
 	if copy(part, c.data) < len(part) {
 		return cmp.Or(c.err, io.ErrUnexpectedEOF)
 	}
@@ -75,21 +75,26 @@ func (b blob) fetch(off int64, n int) chunk { return b.request(off, n)() }
 
 // request sends a Read frame, and returns a function that waits for its reply.
 func (b blob) request(off int64, n int) (await func() chunk) {
-	id, reply := b.expect()
-	if err := b.conn.Send(frame.TypeRead, b.run, frame.Read{ID: id, Blob: b.name, Offset: off, N: uint32(n)}); err != nil {
-		return func() chunk { return chunk{err: err} }
-	}
-	return func() chunk { return b.await(reply) }
+	return b.sendRead(frame.Read{Blob: b.name, Offset: off, N: uint32(n)})
 }
 
-func (b blob) await(reply <-chan frame.Data) chunk {
+func (r *remote) sendRead(q frame.Read) (await func() chunk) {
+	id, reply := r.expect()
+	q.ID = id
+	if err := r.conn.Send(frame.TypeRead, r.run, q); err != nil {
+		return func() chunk { return chunk{err: err} }
+	}
+	return func() chunk { return r.await(reply) }
+}
+
+func (r *remote) await(reply <-chan frame.Data) chunk {
 	select {
 	case d := <-reply:
 		if d.Err != "" {
 			return chunk{err: errors.New(d.Err)}
 		}
 		return chunk{data: d.Bytes}
-	case <-b.over:
+	case <-r.over:
 		return chunk{err: errOver}
 	}
 }
