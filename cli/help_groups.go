@@ -47,7 +47,7 @@ var flagGroups = map[string][]helpGroup{
 		{"Module", "arg env stdin secret label service pool profile"},
 		{"Price", "tier max-price"},
 		{"Placement", "gpu gpus class region near max-rtt node provider overflow delegate"},
-		{"Limits", "memory fuel retries max-preemptions"},
+		{"Limits", "memory max-output fuel retries max-preemptions"},
 		{"Trust and privacy", "verify min-reliability badge isolation transcript audit public retention no-retention"},
 	},
 	"meshctl batch": append([]helpGroup{

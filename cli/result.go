@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 
 	"github.com/urfave/cli/v2"
 
@@ -154,6 +155,10 @@ func (o outcome) failure() error {
 	}
 }
 
+// outputLimitReached matches the sandbox's errors for a file and for a stream. Snapshots store them, so they are the
+// same in every release.
+var outputLimitReached = regexp.MustCompile(`the (limit of output|output limit of \d+ bytes) was reached`)
+
 func (x taskOutcome) failure(id string, several bool) error {
 	if !x.failed() {
 		return nil
@@ -167,7 +172,11 @@ func (x taskOutcome) failure(id string, several bool) error {
 		}
 	}
 	cause, _ := stacktrace.Cut(x.failureText()) // explainFailures prints the frames.
-	return &term.Refusal{Status: 1, Text: id + ": " + cause}
+	refusal := &term.Refusal{Status: 1, Text: id + ": " + cause}
+	if x.Receipt.Value.End == record.OverLimit && outputLimitReached.MatchString(cause) {
+		refusal.Next = "meshctl submit … --max-output SIZE"
+	}
+	return refusal
 }
 
 // printRemainingOutput prints the module output that was not streamed live. It sets f.printedWrong if the streamed

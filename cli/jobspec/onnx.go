@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -176,8 +177,8 @@ func (d *Options) divide(j *job.Job) error {
 func (d *Options) reserveOutput(state uint64, samples int) {
 	const perSample, slack = 1 << 10, 32 << 20 // These cover the losses, and the rounding of files to chunks.
 	d.stateFiles = state + perSample*uint64(samples) + slack
-	if d.stateFiles > defaultLimit {
-		d.Limits.Output = max(d.Limits.Output, d.stateFiles)
+	if d.stateFiles > cmp.Or(d.Limits.Output, defaultLimit) {
+		d.Limits.Output = d.stateFiles
 	}
 }
 

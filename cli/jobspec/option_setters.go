@@ -181,6 +181,16 @@ func sizeSetter(at func(*Options) *uint64) func(*Options, Setting) error {
 	}
 }
 
+// setMaxOutput keeps a job with more than the default limit from providers of earlier releases. Those hold all files in
+// memory, so the job would fail there after its work has been paid for.
+func setMaxOutput(d *Options, s Setting) (err error) {
+	d.Limits.Output, err = ParseSize(s.Text)
+	if d.Limits.Output > defaultLimit {
+		d.Needs.Features |= record.FeatureLargeOutputs
+	}
+	return err
+}
+
 func stringSetter(at func(*Options) *string) func(*Options, Setting) error {
 	return func(d *Options, s Setting) error {
 		if s.Text == "" {

@@ -201,6 +201,11 @@ var Known = [...]option{
 		set: sizeSetter(func(d *Options) *uint64 { return &d.Limits.Memory }),
 	},
 	{
+		Name: "max-output", set: setMaxOutput,
+		Usage: "Limit each task's files in /out, stdout and stderr to `SIZE` in all, within your storage quota " +
+			"(default: 1GiB)",
+	},
+	{
 		Name: "fuel", Usage: "Stop a task after it uses `N` units of fuel; one unit is about 1 ns of module code, " +
 			"and time in kernels is not counted (default: no limit)",
 		set: setFuel,

@@ -3,6 +3,7 @@ package jobspec
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -44,6 +45,15 @@ func TestRead(t *testing.T) {
 	}
 	if d, err := Read(nil); err != nil || d.Retries != 3 || d.Preemptions != 2 {
 		t.Errorf("defaults: %+v, %v", d, err)
+	}
+}
+
+func TestOnlyLargeOutputsNeedANewProvider(t *testing.T) {
+	for size, want := range map[uint64]record.Features{1 << 30: 0, 1<<30 + 1: record.FeatureLargeOutputs} {
+		d, err := Read([]Setting{{Option: "max-output", Text: strconv.FormatUint(size, 10)}})
+		if err != nil || d.Limits.Output != size || d.Needs.Features != want {
+			t.Errorf("%d bytes: %+v, %v", size, d, err)
+		}
 	}
 }
 

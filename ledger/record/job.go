@@ -60,6 +60,9 @@ func (j Job) IsDurable() bool { return j.Needs.Features&FeatureDurable != 0 }
 // HasOwnKernels reports whether the job's module brings its own kernels.
 func (j Job) HasOwnKernels() bool { return j.Needs.Features&FeatureOwnKernels != 0 }
 
+// HasLargeOutputs reports whether the job's tenant has asked for more than the default limit on outputs.
+func (j Job) HasLargeOutputs() bool { return j.Needs.Features&FeatureLargeOutputs != 0 }
+
 // HasParts reports whether the job's providers commit to each response and snapshot. See FeatureParts.
 func (j Job) HasParts() bool { return j.Check != Unchecked && j.Needs.Features&FeatureParts != 0 }
 

@@ -82,9 +82,11 @@ const (
 	FeatureDurable                             // runs a module that exports serve, and gives its calls one order
 	FeatureOwnKernels                          // has version 8 of the kernel table, and no compiler that failed a test
 	FeatureOpenKernels                         // runs own kernels for all tenants; the market asks for it, and no job
+	FeatureLargeOutputs                        // keeps the files that exceed a worker's memory on its disk
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
 	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts |
-	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence | FeatureDigests | FeatureDurable
+	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence | FeatureDigests | FeatureDurable |
+	FeatureLargeOutputs

@@ -39,6 +39,9 @@ func (c *Client) checkNeeds(ctx context.Context, r Request) error {
 	level, err := c.Level(ctx)
 	switch {
 	case err != nil:
+	case r.Needs.Features&record.FeatureLargeOutputs != 0 && level < record.LevelCommerce:
+		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
+			Text: "a --max-output above 1GiB needs a mesh at feature level 5"}
 	case r.Needs.Features != 0 && level < record.LevelCommerce:
 		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
 			Text: "a job that needs newer kernels, as for --kv-type f16 or q8_0, needs a mesh at feature level 5"}

@@ -15,6 +15,9 @@ func (g *Gateway) preflight(
 		return rep, err
 	}
 	rep.Upload, err = g.storage.Preflight(c.ID, q.Blobs)
+	if err == nil {
+		err = g.storage.CheckOutputs(c.ID, q.Quote.Terms, q.Blobs)
+	}
 	rep.Room = g.storage.Room(c.ID)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.Funds {
 		rep.Err = refusal

@@ -33,6 +33,9 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 		err = g.storage.Admit(tenant, body.Blobs())
 	}
 	if err == nil {
+		err = g.storage.CheckOutputs(tenant, q.Job.Value, body.Blobs())
+	}
+	if err == nil {
 		err = g.fleet.CheckJob(tenant, body.Module)
 	}
 	if err == nil {

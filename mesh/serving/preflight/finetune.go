@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -72,10 +73,10 @@ func (report *Report) examineFinetune(r *client.Request) error {
 	return nil
 }
 
-// reserveOutputs raises the default limit of a job's outputs, which would otherwise fail it after its last step.
+// reserveOutputs raises the limit of a job's outputs, which would otherwise fail it after its last step.
 func reserveOutputs(r *client.Request, tensorBytes uint64) {
 	const defaultLimit, headersAndLosses = 1 << 30, 64 << 20
-	if need := tensorBytes + headersAndLosses; r.Limits.Output == 0 && need > defaultLimit {
+	if need := tensorBytes + headersAndLosses; need > cmp.Or(r.Limits.Output, defaultLimit) {
 		r.Limits.Output = need
 	}
 }

@@ -32,6 +32,7 @@ class JobOptions(TypedDict, total=False):
     delegate: str | Sequence[str]
 
     memory: str
+    max_output: str
     fuel: int
     retries: int
     max_preemptions: int

@@ -198,6 +198,33 @@ func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) er
 	return s.access.checkQuota(tenant, blobs, quota)
 }
 
+// CheckOutputs returns an error if a job asks for large outputs that its tenant's quota could not hold beside the job's
+// blobs. It reserves nothing. The default limit is exempt, because most tasks write a small part of it.
+func (s *Service) CheckOutputs(tenant record.NodeID, terms record.Job, blobs []record.Blob) error {
+	if !terms.HasLargeOutputs() {
+		return nil
+	}
+	quota := s.quota()
+	limit, err := s.fundedQuota(quota, tenant, record.Blob{Size: uint64(quota)})
+	if err != nil {
+		return wire.Refuse(wire.Unavailable, "submit: cannot read the account's balance: "+err.Error())
+	}
+	room := uint64(max(limit-s.access.bytesWith(tenant, blobs...), 0))
+	roomPerTask := room / uint64(max(terms.Shards, 1))
+	if terms.Limits.Output <= roomPerTask {
+		return nil
+	}
+	asked, left := humanize.Sizes(terms.Limits.Output, roomPerTask)
+	next := "a lower --max-output, free space with meshctl job erase or meshctl data rm, or "
+	if limit < quota {
+		next += "add credits"
+	} else {
+		next += "ask the gateway's operator to raise node run --quota"
+	}
+	return &wire.Error{Code: wire.Funds, Next: next, Text: fmt.Sprintf(
+		"submit: this account would store up to %s of outputs for each task, but its quota has room for %s", asked, left)}
+}
+
 // outputOverhead is the extra upload allowance per lease for the log and the manifest, on top of the job's output
 // limit.
 const outputOverhead = 64 << 20 // bytes

@@ -112,3 +112,21 @@ func TestBlobCannotOutgrowTheQuotaInASecondOffer(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeOutputsMustFitTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, 0)
+		f.upload(f.alice, 300)
+		check := func(features record.Features, shards uint32, output uint64) error {
+			terms := record.Job{Shards: shards, Needs: record.Needs{Features: features}, Limits: record.Limits{Output: output}}
+			return f.CheckOutputs(f.alice.ID(), terms, []record.Blob{private(100)})
+		}
+		const room, large = testQuota - 400, record.FeatureLargeOutputs
+		envtest.Must(t, check(large, 1, room))
+		envtest.Must(t, check(large, 2, room/2))
+		envtest.Must(t, check(0, 1, 1<<30))
+		envtest.WantRefusal(t, "a byte over the quota", check(large, 1, room+1), wire.Funds)
+		envtest.WantRefusal(t, "two tasks over the quota", check(large, 2, room/2+1), wire.Funds)
+		envtest.WantRefusal(t, "a total that overflows", check(large, 2, 1<<63), wire.Funds)
+	})
+}
