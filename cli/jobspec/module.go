@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,6 +64,9 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	if err != nil {
 		return term.Usage("", "submit: %s: %v", name, err)
 	}
+	if err := d.checkInitialMemory(name, m.Memory); err != nil {
+		return err
+	}
 	if m.Command && m.Reactor && t.Err != nil { // The dashboard has no stderr.
 		t.State("warning", name+" exports step or serve but is built as a command, so the node runs main and takes "+
 			"no snapshots; build it as a library (see docs/snapshots.md)")
@@ -82,6 +86,19 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	}
 	d.Name, d.Module = name, b
 	return nil
+}
+
+// checkInitialMemory refuses a module that starts with more pages of memory than the job allows. The exit code is that
+// of a task that fails for this reason.
+func (d *Options) checkInitialMemory(name string, pages uint32) error {
+	const pageSize = 64 << 10
+	initial := uint64(pages) * pageSize
+	if d.isONNX || initial <= cmp.Or(d.Limits.Memory, defaultLimit) { // The runner's limit is set later.
+		return nil
+	}
+	need, limit := humanize.Sizes(initial, cmp.Or(d.Limits.Memory, defaultLimit))
+	return &term.Refusal{Status: 1, Next: "a higher --memory", Text: fmt.Sprintf(
+		"submit: %s starts with %s of memory, but the limit is %s; nothing was uploaded", name, need, limit)}
 }
 
 // linkKernels embeds the kernels that a module in C or Rust exports.

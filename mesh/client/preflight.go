@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
@@ -26,7 +27,8 @@ type Forecast struct {
 	// Room is how many more bytes the account may store on the gateway before the job, or 0 if that is not known.
 	Room uint64
 	// Refusal is nil if the job would be accepted. It has the code Funds if the balance or the storage quota is too
-	// small, and NoMatch if no provider would ever take the job or no machine could verify it.
+	// small, NoMatch if no provider would ever take the job or no machine could verify it, and Invalid if the job exceeds
+	// a fixed limit.
 	Refusal error
 	// Check says which tasks can be checked, and HasParts whether a task can be checked without repeating all of it.
 	Check    record.CheckMode
@@ -85,7 +87,8 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 	if e := rep.Err; e != nil && (e.Code != wire.NoMatch || r.Overflow >= 0 && !c.fitsElsewhere(ctx, ids, q)) {
 		f.Refusal = e
 	}
-	f.Refusal = cmp.Or(c.checkBalance(ctx, quote.Terms.MaxTotal), f.Refusal)
+	f.Refusal = cmp.Or(c.checkBalance(ctx, quote.Terms.MaxTotal), f.Refusal,
+		joblimits.CheckTerms(quote.Terms), joblimits.CheckBody(quote.Terms, body))
 	return f, nil
 }
 

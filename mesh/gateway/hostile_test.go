@@ -19,6 +19,7 @@ import (
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
 )
@@ -486,7 +487,7 @@ func TestInvalidJobsAreRejected(t *testing.T) {
 		code   wire.Code
 	}{
 		"no shard":                    {func(j *record.Job) { j.Shards = 0 }, wire.Invalid},
-		"too many shards":             {func(j *record.Job) { j.Shards = maxTasks + 1 }, wire.Invalid},
+		"too many shards":             {func(j *record.Job) { j.Shards = joblimits.MaxTasks + 1 }, wire.Invalid},
 		"expired":                     {func(j *record.Job) { j.Expires = now - 1 }, wire.Invalid},
 		"expiry too far ahead":        {func(j *record.Job) { j.Expires = 1<<63 - 1 }, wire.Invalid},
 		"time limit too long":         {func(j *record.Job) { j.Limits.Wall = 1<<64 - 1 }, wire.Invalid},

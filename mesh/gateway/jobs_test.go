@@ -15,6 +15,7 @@ import (
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/wire"
 )
 
@@ -194,9 +195,9 @@ func TestEndedJobCacheLimitsTasks(t *testing.T) {
 	g.jobs.mu.Lock()
 	defer g.jobs.mu.Unlock()
 	for i := range 100 {
-		j := &job{ref: record.Ref{byte(i), 1}, tasks: make([]task, maxTasks)}
+		j := &job{ref: record.Ref{byte(i), 1}, tasks: make([]task, joblimits.MaxTasks)}
 		g.jobs.cacheEndedLocked(j, 0)
-		if g.jobs.endedTasks > maxEndedSize || len(g.jobs.all) > maxEndedSize/maxTasks {
+		if g.jobs.endedTasks > maxEndedSize || len(g.jobs.all) > maxEndedSize/joblimits.MaxTasks {
 			t.Fatalf("%d tasks of %d jobs", g.jobs.endedTasks, len(g.jobs.all))
 		}
 	}

@@ -7,17 +7,14 @@ import (
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/storage"
-	"idlemesh/mesh/pool"
+	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/wire"
 )
 
-// These constants limit a single job. Longer durations are probably mistakes and would tie up the gateway's disk.
 const (
-	maxTasks     = 10_000
-	maxLabels    = 64
-	maxWait      = 30 * env.Day // maximum wait for a provider, in ms
-	maxWall      = 30 * env.Day
-	maxRetention = 366 * env.Day // maximum retention, in ms
+	// maxWait is the longest wait for a provider, in milliseconds.
+	maxWait = 30 * env.Day
+	maxWall = joblimits.MaxWall
 )
 
 // These constants limit a tenant's open jobs and tasks. Requiring funds is not enough to prevent flooding, because a
@@ -33,9 +30,10 @@ func checkTerms(q wire.JobRequest, m record.Mesh, l load, now record.Millis) err
 	invalid := func(why string, args ...any) error {
 		return wire.Refuse(wire.Invalid, "submit: "+fmt.Sprintf(why, args...))
 	}
+	if err := joblimits.CheckTerms(t); err != nil {
+		return invalid("%v", err)
+	}
 	switch {
-	case t.Shards == 0 || t.Shards > maxTasks:
-		return invalid("the job has %d shards, want 1 to %d", t.Shards, maxTasks)
 	case len(q.Body) > storage.MaxBody:
 		return invalid("the job's body has %d bytes, the limit is %d", len(q.Body), storage.MaxBody)
 	case blob.Sum(q.Body) != t.Body:
@@ -44,10 +42,6 @@ func checkTerms(q wire.JobRequest, m record.Mesh, l load, now record.Millis) err
 		return invalid("the job has expired; check this machine's clock")
 	case t.Expires > now+maxWait:
 		return invalid("the job must expire within 30 days; check this machine's clock")
-	case t.Limits.Wall > maxWall:
-		return invalid("a task may run for 30 days at most; give a shorter --timeout")
-	case t.Retention < 0 || t.Retention > maxRetention:
-		return invalid("outputs are kept for 366 days at most; give a shorter --retention")
 	}
 	if id, outside := m.OutsideRegion(t); outside {
 		return wire.RefuseRegion(id, t.Needs.Region)
@@ -67,9 +61,9 @@ func checkPool(t record.Job, body record.Body, level record.Level) error {
 	case body.Overflow < 0:
 		return &wire.Error{Code: wire.Invalid, Next: "restrict the pool to named providers instead",
 			Text: "submit: a pool's nodes are always chosen by auction, so its overflow cannot be never"}
-	case t.Shards > pool.MaxRanks || body.Service || t.Preemptions > 0 && !isElastic(t, body):
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: a pool can have at most %d tasks, cannot be a service, "+
-			"and cannot allow preemptions without retries", pool.MaxRanks))
+	case body.Service || t.Preemptions > 0 && !isElastic(t, body):
+		return wire.Refuse(wire.Invalid,
+			"submit: a pool cannot be a service, and cannot allow preemptions without retries")
 	case isElastic(t, body) && level < record.LevelState:
 		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
 			Text: fmt.Sprintf("submit: a pool that replaces lost tasks needs feature level %d", record.LevelState)}
@@ -77,15 +71,10 @@ func checkPool(t record.Job, body record.Body, level record.Level) error {
 	return nil
 }
 
-func checkLabels(body record.Body) error {
-	long := len(body.Name) > env.MaxLabel || len(body.Labels) > maxLabels
-	for k, v := range body.Labels {
-		long = long || len(k) > env.MaxLabel || len(v) > env.MaxLabel
-	}
-	if long {
-		return wire.Refuse(wire.Invalid,
-			fmt.Sprintf("submit: names and labels are limited to %d bytes, and a job to %d labels",
-				env.MaxLabel, maxLabels))
+// checkBodyLimits rejects a job whose body exceeds a fixed limit.
+func checkBodyLimits(t record.Job, body record.Body) error {
+	if err := joblimits.CheckBody(t, body); err != nil {
+		return wire.Refuse(wire.Invalid, "submit: "+err.Error())
 	}
 	return nil
 }

@@ -62,7 +62,8 @@ func (g *Gateway) openRequest(q wire.JobRequest) (record.Body, error) {
 	}
 	t := q.Job.Value
 	return body, cmp.Or(checkPool(t, body, g.env.Level()), checkDurable(t, body, g.env.Level()),
-		checkOwnKernels(t, g.env.Level()), checkLabels(body), g.fleet.CheckNeeds(t, body.Nearby), checkMode(t, body))
+		checkOwnKernels(t, g.env.Level()), checkBodyLimits(t, body), g.fleet.CheckNeeds(t, body.Nearby),
+		checkMode(t, body))
 }
 
 // admit opens a valid job's escrow. It also succeeds if another of the job's gateways has just opened it, which happens

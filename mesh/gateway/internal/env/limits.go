@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/wire"
 )
 
@@ -32,7 +33,7 @@ const (
 
 const (
 	// MaxLabel limits the bytes in a name, a label's key or a label's value.
-	MaxLabel = 256
+	MaxLabel = joblimits.MaxLabel
 	// MaxTenants limits the entries of a table that any tenant can add to.
 	MaxTenants = 1 << 16
 )
