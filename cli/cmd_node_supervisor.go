@@ -137,6 +137,7 @@ func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (nex
 		drainCtx, cancel := context.WithTimeout(nodeCtx, grace)
 		defer cancel()
 		s.drain(drainCtx)
+		s.awaitDeliveries(drainCtx)
 	})
 	s.c.Context = nodeCtx
 	err = s.runWithRestarts(ctx, func() error { return s.t.nodeRun(s.c) })
@@ -201,6 +202,30 @@ func (s supervisor) drain(ctx context.Context) {
 			s.log.Info("waiting for tasks to finish", "running", logged)
 		}
 	}
+}
+
+// awaitDeliveries returns when the node owes no delivery, it stops responding, its gateways are down or ctx is
+// cancelled. What remains is delivered after the next start.
+func (s supervisor) awaitDeliveries(ctx context.Context) {
+	if !s.canDeliver(ctx) {
+		return
+	}
+	s.log.Info("waiting for deliveries")
+	for delay.Sleep(ctx, time.Second) && s.canDeliver(ctx) {
+	}
+}
+
+// canDeliver reports whether the node may owe a delivery, and a gateway is there to take it.
+func (s supervisor) canDeliver(ctx context.Context) (can bool) {
+	err := s.asOwner(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+		duties, err := cl.Duties(ctx, id)
+		can = duties.MayOwe > 0 && slices.ContainsFunc(cl.Mesh().Value.Gateways, func(g record.Member) bool {
+			_, err := cl.Status(ctx, g.Key.ID())
+			return err == nil
+		})
+		return err
+	})
+	return can && err == nil
 }
 
 func (s supervisor) offer(ctx context.Context) (o *wire.Offer, err error) {

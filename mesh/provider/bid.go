@@ -189,6 +189,9 @@ func (p *Provider) reserve(
 			return cmp.Compare(use.tasks(x.devices), use.tasks(y.devices))
 		})
 		o.allotment = new(*o.allotment)
+		if isRecomputation && u == forSale && use.tasks(o.devices) == 0 {
+			o.vram = p.checkMemoryLocked(q.Job.Value, o.allotment)
+		}
 		o.inputsOf, o.inputBytes = q.Job.Ref(), q.Size.Inputs
 		p.slots.nonce = max(p.slots.nonce+1, uint64(now))
 		o.Nonce = record.BidNonce(o.DeviceIndex(), o.devices, p.slots.nonce)
@@ -284,13 +287,20 @@ func (p *Provider) termsLocked(
 		return b.Value.Window, 0, d.state.State == policy.Free
 	}
 	windows := p.windowsLocked(d, now)
-	if u == forBooker || !p.openLocked(d, now) || len(windows) == 0 {
+	isOpen := p.openLocked(d, now) || u == forDelivery && p.isDrainingLocked(d, now)
+	if u == forBooker || !isOpen || len(windows) == 0 {
 		return record.Window{}, 0, false
 	}
 	if u == forSale {
 		ask = p.askLocked(d, now)
 	}
 	return windows[0], ask, true
+}
+
+// isDrainingLocked reports whether a device is finishing its work at its owner's wish, which includes the deliveries.
+func (p *Provider) isDrainingLocked(d *device, now record.Millis) bool {
+	return d.state.State == policy.Draining && p.owner.command == policy.Drain && d.health.reason() == "" &&
+		d.policy.OpenAt(now) && p.bookingLocked(d, now) == nil
 }
 
 // dropBidsLocked withdraws the bids on a device.

@@ -2,7 +2,7 @@ package provider
 
 import (
 	"context"
-	"fmt"
+	"math"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -10,14 +10,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// holdForRecompute takes a slot on the requested devices. Checking another provider must pay this node's price. The
-// returned context ends when the owner reclaims a device or the provider stops.
+// holdForRecompute takes a slot on the requested devices. The node's price does not apply, or a provider could escape
+// its checks by asking less than all others. The returned context ends when the owner reclaims a device or the provider
+// stops.
 func (p *Provider) holdForRecompute(
 	ctx context.Context, q wire.RecomputeRequest, isOwed bool,
 ) (context.Context, recompute.Slot, error) {
 	access := forSale
 	if isOwed {
 		access = forDelivery
+	} else if err := p.admitCheck(ctx, q.Job); err != nil {
+		return nil, recompute.Slot{}, err
 	}
 	request := wire.Solicitation{Job: q.Job, Devices: []record.DeviceSet{q.Devices}}
 	drafts, err := p.reserve(p.now(), request, access, true)
@@ -41,12 +44,30 @@ func (p *Provider) holdForRecompute(
 			p.advertiser.Soon()
 		}
 	}
-	own := q.Lease.Value.Bid.By() == p.cfg.Key.ID()
-	if ask := d.Device.Rate(d.Ask); !own && ask > q.Lease.Value.Rate {
-		release()
-		return nil, recompute.Slot{}, wire.Refuse(wire.Denied, fmt.Sprintf("recompute: the node asks %v for an hour", ask))
-	}
 	return ctx, recompute.Slot{Worker: d.name, Devices: d.devices, VRAM: d.vram, Release: release}, nil
+}
+
+// admitCheck returns a lasting refusal if the owner's policy rejects a job, so that no pay waits for this node. Outside
+// its hours the node is only away.
+func (p *Provider) admitCheck(ctx context.Context, job record.Signed[record.Job]) error {
+	if !p.isForSale() {
+		return nil
+	}
+	p.resolveTenant(ctx, job.By())
+	return p.admit(job, p.now())
+}
+
+// checkMemoryLocked returns the device memory for a check on idle devices. A job that declares none may have had more
+// than a slot's share on its provider, so it gets all that is spare.
+func (p *Provider) checkMemoryLocked(job record.Job, a *allotment) uint64 {
+	if a.vram == 0 || job.Limits.VRAM > 0 || job.Needs.VRAM > 0 {
+		return a.vram
+	}
+	spare := uint64(math.MaxUint64)
+	for _, d := range p.devices.in(a.devices) {
+		spare = min(spare, d.spare())
+	}
+	return max(spare, a.vram)
 }
 
 // evidencePriority is how long the node bids for nothing after it had no room to reproduce a state, in ms. The gateway

@@ -10,15 +10,19 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-func TestDeliveryIsRefusedOnlyWhileTheDeviceIsNotForSale(t *testing.T) {
+func TestDeliveryIsRefusedOnlyWhileTheDeviceIsUnavailable(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change   func(*Provider)
 		delivers bool
 	}{
-		"other tenants": {func(p *Provider) { p.devices[0].policy.Tenants = []record.NodeID{{1}} }, true},
-		"other tiers":   {func(p *Provider) { p.devices[0].policy.Tiers = []record.Tier{record.Gold} }, true},
-		"a small disk":  {func(p *Provider) { p.policy.Limits.Disk = 1 << 20 }, true},
-		"draining":      {func(p *Provider) { p.devices[0].state.State = policy.Draining }, false},
+		"other tenants":   {func(p *Provider) { p.devices[0].policy.Tenants = []record.NodeID{{1}} }, true},
+		"other tiers":     {func(p *Provider) { p.devices[0].policy.Tiers = []record.Tier{record.Gold} }, true},
+		"a small disk":    {func(p *Provider) { p.policy.Limits.Disk = 1 << 20 }, true},
+		"short of memory": {func(p *Provider) { p.devices[0].state.State = policy.Draining }, false},
+		"drained by its owner": {func(p *Provider) {
+			p.owner.command = policy.Drain
+			p.devices[0].state.State = policy.Draining
+		}, true},
 	} {
 		p := newTestProvider(t, 1)
 		tc.change(p)

@@ -26,10 +26,17 @@ func (ex *Executor) interruption(ctx context.Context, l *lease.Lease) (interim b
 	switch {
 	case errors.Is(why, lease.ErrCut) || errors.Is(why, lease.ErrNotLogged):
 		return false, why
-	case errors.Is(why, lease.ErrShuttingDown) && !l.IsAttended(ex.env.ID): // See JournalShutdown.
+	case errors.Is(why, lease.ErrShuttingDown) && !l.IsAttended(ex.env.ID) && !ex.hasServed(l): // See JournalShutdown.
 		return false, why
 	}
 	return ex.host.PaysOnlyReceipts(), why
+}
+
+// hasServed reports whether a run has given responses for which a second run under its lease would not be paid. Its
+// receipt then waits in the journal for a gateway that has shut down first.
+func (ex *Executor) hasServed(l *lease.Lease) bool {
+	isRemote := l.Supervisor().ID != ex.env.ID
+	return l.WasCalled() && !l.Job.Value.IsDurable() && (isRemote || !l.MayRunAgain())
 }
 
 // billedUsage returns the usage for which a receipt asks to be paid. The error is why the run was interrupted, or nil.

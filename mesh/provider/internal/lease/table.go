@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -26,6 +27,8 @@ type Table struct {
 	// This map holds the leases that were loaded from the journal after a restart. Each stays here until a gateway
 	// asks to resume it.
 	recovered map[record.Ref]journal.Entry
+	// The started field is the time of the first call of Expire. No gateway could fetch a receipt while the node was off.
+	started record.Millis
 }
 
 // NewTable returns a table without leases, which knows the entries that the journal held at the start.
@@ -110,8 +113,13 @@ func (t *Table) Expire(now record.Millis) {
 			delete(t.renewable, ref)
 		}
 	}
+	t.started = cmp.Or(t.started, now)
 	for ref, n := range t.recovered {
-		if n.At+UndeliveredTTL < now {
+		since := n.At
+		if n.Receipt != nil && n.Receipt.Interim() {
+			since = max(since, t.started)
+		}
+		if since+UndeliveredTTL < now {
 			delete(t.recovered, ref)
 		}
 	}
