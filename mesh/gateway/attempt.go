@@ -45,6 +45,7 @@ type attempt struct {
 	limiter   eventLimiter
 	payment   paymentState
 	progress  progressState
+	isRefuted bool // the run has been asked to stop, because it has resumed from a refuted snapshot
 
 	preemptDeadline atomic.Int64 // record.Millis by which the run must stop; zero if it is not being preempted
 }
@@ -169,7 +170,9 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 	r := a.end.Receipt.Value
 	hasLeft := r.Interim() && a.end.Renewal == nil
 	preempted := hasLeft && a.preempted()
-	moved := hasLeft && !preempted && a.progress.slow != nil
+	task, _ := a.task()
+	// The ledger excuses one move of a task, and a further one uses a retry.
+	moved := hasLeft && !preempted && (a.progress.slow != nil || a.isRefuted && task.Moved == 0)
 	if a.err = g.settle(ctx, a, preempted, moved); a.err != nil {
 		return failing
 	}
@@ -179,6 +182,8 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 		kernels := u.Work - min(u.Work, g.env.Params().GuestWork(u.Fuel))
 		g.blameSlowRun(a, wire.Activity{Work: kernels, Busy: u.Kernel})
 		g.blameHeartbeats(a, r)
+		return finished
+	case a.isRefuted:
 		return finished
 	case moved:
 		a.rememberSlowRun()

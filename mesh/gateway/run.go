@@ -103,6 +103,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 			g.updatePaused(a, e.Spent)
 		}
 		if e.Activity != nil {
+			g.stopIfRefuted(a)
 			err = g.watchProgress(a, *e.Activity)
 		}
 		if err = cmp.Or(err, a.limiter.wait(ctx)); err != nil {

@@ -126,7 +126,7 @@ func (j *job) resumePointLocked(shard uint32) (*record.Snapshot, *storage.Snapsh
 	if s == nil {
 		return nil, nil
 	}
-	if s.resumes++; s.resumes > maxResumes {
+	if s.resumes++; s.resumes > maxResumes || j.isRefutedLocked(shard, s) {
 		j.tasks[shard].snapshot = nil
 		return nil, nil
 	}

@@ -93,3 +93,22 @@ func (s *State) spendable() record.Amount {
 	}
 	return (s.Free - min(owed, s.Free)) / 2
 }
+
+// HoldsRefutedWork reports whether a state of the task, with the given work of ended attempts in it, descends from an
+// attempt that a check has rejected. An attempt is an ancestor if it began with less work than its successor did.
+func (t Task) HoldsRefutedWork(work record.Work) bool {
+	for _, x := range slices.Backward(t.Interim) {
+		var began record.Work
+		if before := x.Receipt.Value.Before; before != nil {
+			began = before.Work
+		}
+		if began >= work {
+			continue
+		}
+		if x.Checked.Rejects() {
+			return true
+		}
+		work = began
+	}
+	return false
+}

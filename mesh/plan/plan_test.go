@@ -496,3 +496,30 @@ func TestPreemptionUsesNoRetry(t *testing.T) {
 		t.Errorf("End = %v, %v after the retries ran out, want GivenUp", why, over)
 	}
 }
+
+func TestStateIsRefutedOnlyThroughItsAncestors(t *testing.T) {
+	attempt := func(began record.Work, result record.CheckResult) Settlement {
+		var r record.Signed[record.Receipt]
+		if began > 0 {
+			r.Value.Before = &record.Usage{Work: began}
+		}
+		return Settlement{Receipt: &r, Checked: result}
+	}
+	const passed, failed = record.CheckPassed, record.CheckFailed
+	for name, tc := range map[string]struct {
+		interim []Settlement
+		work    record.Work
+		want    bool
+	}{
+		"the parent":             {[]Settlement{attempt(0, failed)}, 5, true},
+		"the grandparent":        {[]Settlement{attempt(0, failed), attempt(5, 0)}, 9, true},
+		"no verdict yet":         {[]Settlement{attempt(0, 0), attempt(5, passed)}, 9, false},
+		"the beginning":          {[]Settlement{attempt(0, failed)}, 0, false},
+		"before a fresh start":   {[]Settlement{attempt(0, failed), attempt(0, passed)}, 3, false},
+		"one that saved nothing": {[]Settlement{attempt(0, passed), attempt(5, failed)}, 5, false},
+	} {
+		if got := (Task{Interim: tc.interim}).HoldsRefutedWork(tc.work); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
