@@ -2,7 +2,7 @@
 // checked although their traces hold only digests.
 //
 // A message that goes to several ranks is stored once. The messages are evictable blobs whose keys exist only in
-// the log and its Index. All types are safe for concurrent use.
+// the log and its Journal, with which it outlasts a crash. All types are safe for concurrent use.
 package relaylog
 
 import (
@@ -19,8 +19,14 @@ import (
 // ErrIncomplete means that a log has outgrown its limit, or that the store has dropped some of it.
 var ErrIncomplete = errors.New("the gateway has had no room for the pool's messages")
 
-// chunkSize is the number of bytes of messages that are collected for one blob.
-const chunkSize = 4 << 20
+const (
+	// chunkSize is the number of bytes of messages that are collected for one blob. Until then they are in the journal.
+	chunkSize = 4 << 20
+	// maxJournaled is the size in bytes from which a message goes to the store at once, so that it is written only once.
+	maxJournaled = 64 << 10
+	// maxPending is the most bytes of messages that wait in memory while the store fails.
+	maxPending = 16 * chunkSize
+)
 
 // entrySize is what the memory for one relayed message counts against a log's limit, in bytes. It keeps a log of tiny
 // messages within a tenth of that limit.
@@ -31,7 +37,8 @@ type Log struct {
 	store *blob.Store
 
 	mu      sync.Mutex
-	room    int64 // bytes; negative once the log has been discarded
+	journal *Journal // nil if the log does not outlast this process
+	room    int64    // bytes; negative once the log has been discarded
 	places  map[trace.Digest]place
 	chunks  []record.Blob
 	pending []byte // the next chunk
@@ -40,55 +47,91 @@ type Log struct {
 
 type place struct{ chunk, offset uint32 }
 
-// New returns an empty log that may store the given number of bytes.
-func New(store *blob.Store, limit int64) *Log {
-	return &Log{store: store, room: limit, places: map[trace.Digest]place{}, relayed: map[record.Ref][]check.Relayed{}}
+// Open returns the log that an index and the journal after it describe. A log whose journal is missing or damaged is
+// incomplete, because a part of it would make an honest trace look wrong. A nil journal keeps the log in memory.
+func Open(store *blob.Store, x Index, j *Journal) *Log {
+	l := fromIndex(store, x)
+	l.journal = j
+	if j != nil && j.replay(l.applyLocked) != nil {
+		l.discardLocked()
+	}
+	return l
 }
 
-// Sending records a message before it is sent to a lease's task. The caller passes the response to the returned
-// function, if one arrives.
+// Sending durably records a message before it is sent to a lease's task. The caller passes the response to the returned
+// function, if one arrives. That is durable before any later message is sent.
 func (l *Log) Sending(lease record.Ref, message []byte) (answered func(response []byte)) {
-	digest := trace.DigestOf(message)
+	e := entry{Lease: lease, Request: trace.DigestOf(message)}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.room < 0 {
+	if _, known := l.places[e.Request]; !known {
+		e.Message = message
+	}
+	if l.room < entrySize+int64(len(e.Message)) || len(l.pending) > maxPending {
+		l.discardLocked()
 		return func([]byte) {}
 	}
+	if len(e.Message) >= maxJournaled || len(l.pending) >= chunkSize {
+		if chunk, err := l.putChunk(slices.Concat(l.pending, e.Message)); err == nil {
+			e.Chunk, e.Message = chunk, nil
+		}
+	}
 	index := len(l.relayed[lease])
-	l.relayed[lease] = append(l.relayed[lease], check.Relayed{Request: digest})
-	l.addLocked(digest, message)
+	l.commitLocked(e)
 	return func(response []byte) {
-		digest := trace.DigestOf(response)
+		e := entry{Lease: lease, Response: trace.DigestOf(response), Index: index}
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.room >= 0 {
-			l.relayed[lease][index].Response = digest
+			l.commitLocked(e)
 		}
 	}
 }
 
-func (l *Log) addLocked(digest trace.Digest, message []byte) {
-	l.room -= entrySize
-	if _, known := l.places[digest]; !known {
-		l.room -= int64(len(message))
-		l.places[digest] = place{uint32(len(l.chunks)), uint32(len(l.pending))}
-		l.pending = append(l.pending, message...)
+// Flush moves the messages that are still in memory to the store, if that works.
+func (l *Log) Flush() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.pending) == 0 {
+		return
 	}
-	if l.room < 0 {
-		l.discardLocked()
-	} else if len(l.pending) >= chunkSize {
-		l.flushLocked()
+	if chunk, err := l.putChunk(l.pending); err == nil {
+		l.commitLocked(entry{Chunk: chunk})
 	}
 }
 
-func (l *Log) flushLocked() {
-	chunk, err := blob.PutEncrypted(l.store.PutBytes, l.pending)
-	if err != nil {
-		l.discardLocked()
+func (l *Log) putChunk(messages []byte) (*record.Blob, error) {
+	chunk, err := blob.PutEncrypted(l.store.PutBytes, messages)
+	return &chunk, err
+}
+
+// commitLocked journals and applies an entry. If the journal fails, the log lasts only until a restart.
+func (l *Log) commitLocked(e entry) {
+	if l.journal != nil && l.journal.append(e) != nil {
+		l.journal.remove()
+		l.journal = nil
+	}
+	l.applyLocked(e)
+}
+
+func (l *Log) applyLocked(e entry) {
+	if e.isResponse() {
+		l.relayed[e.Lease][e.Index].Response = e.Response
 		return
 	}
-	l.chunks = append(l.chunks, chunk)
-	l.pending = nil
+	if e.Lease != (record.Ref{}) {
+		l.relayed[e.Lease] = append(l.relayed[e.Lease], check.Relayed{Request: e.Request})
+		l.room -= entrySize
+		if _, known := l.places[e.Request]; !known {
+			l.room -= int64(e.Request.Len())
+			l.places[e.Request] = place{uint32(len(l.chunks)), uint32(len(l.pending))}
+			l.pending = append(l.pending, e.Message...)
+		}
+	}
+	if e.Chunk != nil {
+		l.chunks = append(l.chunks, *e.Chunk)
+		l.pending = nil
+	}
 }
 
 // Discard deletes the log's messages, and makes it ignore further ones.
@@ -99,6 +142,10 @@ func (l *Log) Discard() {
 }
 
 func (l *Log) discardLocked() {
+	if l.journal != nil {
+		l.journal.remove()
+		l.journal = nil
+	}
 	refs := make([]record.Ref, len(l.chunks))
 	for i, b := range l.chunks {
 		refs[i] = b.Ref

@@ -2,9 +2,11 @@ package verifier
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"maps"
+	"path/filepath"
 	"slices"
-	"sync"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
@@ -19,38 +21,59 @@ import (
 // poolRetention is how long a pool's messages are kept after their last use if no check is pending, in ms.
 const poolRetention = 3 * env.Day
 
-// poolsDir holds a savedPool for each job whose messages are kept and that is not being recorded.
-const poolsDir = "pools"
+const (
+	// poolsDir holds a savedPool for each job whose messages are kept.
+	poolsDir = "pools"
+	// journalsDir holds the relaylog.Journal of each.
+	journalsDir = "pool-journals"
+)
 
 // A relayedPool is what the gateway has relayed for one job.
 type relayedPool struct {
 	*relaylog.Log
+	saved    savedPool
 	leases   map[record.Ref]bool          // those whose every message was recorded
 	replayed map[record.Ref]check.Verdict // the verdicts on lost leases
 	links    int                          // leases that are being recorded
 	until    record.Millis
-	saving   sync.Mutex // orders the changes of links and of the pool's file
-}
-
-func newRelayedPool(log *relaylog.Log, now record.Millis) *relayedPool {
-	return &relayedPool{
-		Log: log, leases: map[record.Ref]bool{}, replayed: map[record.Ref]check.Verdict{}, until: now + poolRetention,
-	}
 }
 
 // A savedPool lets a relayedPool outlast a restart.
 type savedPool struct {
 	Index  relaylog.Index `cbor:"1,keyasint"`
 	Leases []record.Ref   `cbor:"2,keyasint"`
+	// Key is that of the journal. It is zero for a new pool, and for one that an earlier release has saved.
+	Key [32]byte `cbor:"3,keyasint,omitzero"`
+}
+
+// openPool returns a job's pool, and starts its journal if it has none.
+func (v *Service) openPool(job record.Ref, saved savedPool) *relayedPool {
+	var journal *relaylog.Journal
+	if v.env.Dir != "" {
+		journal = &relaylog.Journal{Path: filepath.Join(v.env.Path(journalsDir), job.String()), Key: saved.Key}
+	}
+	if journal != nil && saved.Key == [32]byte{} {
+		rand.Read(journal.Key[:])
+		if err := env.WriteFile(journal.Path, nil); err != nil {
+			v.env.Log.Warn("cannot record a pool's messages for a restart", "job", job.JobID(), "err", err)
+			journal = nil
+		} else {
+			saved.Key = journal.Key
+		}
+	}
+	p := &relayedPool{
+		Log: relaylog.Open(v.runner.Blobs, saved.Index, journal), saved: saved, until: v.env.Now() + poolRetention,
+		leases: map[record.Ref]bool{}, replayed: map[record.Ref]check.Verdict{},
+	}
+	for _, lease := range saved.Leases {
+		p.leases[lease] = true
+	}
+	return p
 }
 
 func (v *Service) loadPools() {
 	for job, saved := range env.LoadSealed[savedPool](v.env, poolsDir) {
-		p := newRelayedPool(relaylog.Open(v.runner.Blobs, saved.Index), v.env.Now())
-		for _, lease := range saved.Leases {
-			p.leases[lease] = true
-		}
-		v.pools[job] = p
+		v.pools[job] = v.openPool(job, saved)
 	}
 }
 
@@ -78,42 +101,52 @@ func (v *Service) RecordPool(
 	if !job.Value.HasDigests() || v.runner == nil {
 		return nil, nil
 	}
-	limit := v.quota()
+	v.savingPools.Lock()
+	defer v.savingPools.Unlock()
 	v.mu.Lock()
 	p := v.pools[job.Ref()]
+	v.mu.Unlock()
 	if p == nil {
-		p = newRelayedPool(relaylog.New(v.runner.Blobs, limit), v.env.Now())
-		v.pools[job.Ref()] = p
+		p = v.openPool(job.Ref(), savedPool{Index: relaylog.Index{Room: v.quota()}})
 	}
+	v.mu.Lock()
+	v.pools[job.Ref()] = p
 	switch start {
 	case NewLease:
 		p.leases[lease] = true
 	case TakenOver:
 		delete(p.leases, lease)
 	}
+	p.links++
+	p.saved.Leases = slices.Collect(maps.Keys(p.leases))
 	v.mu.Unlock()
-	v.countLink(job.Ref(), p, 1)
-	return p.Log, func() { v.countLink(job.Ref(), p, -1) }
+	v.savePool(job.Ref(), p)
+	return p.Log, func() { v.endLink(p) }
 }
 
-// countLink saves a pool when its last link ends. The file is removed while the log grows, because after a crash it
-// would make an honest trace look wrong.
-func (v *Service) countLink(job record.Ref, p *relayedPool, change int) {
-	p.saving.Lock()
-	defer p.saving.Unlock()
-	v.mu.Lock()
-	p.links += change
-	p.until = v.env.Now() + poolRetention
-	isIdle, leases := p.links == 0, slices.Collect(maps.Keys(p.leases))
-	v.mu.Unlock()
+// savePool writes a pool's file. It removes one that it cannot keep current, which could make an honest trace look
+// wrong after a restart. The caller holds savingPools.
+func (v *Service) savePool(job record.Ref, p *relayedPool) {
 	var err error
-	if isIdle {
-		err = v.env.SaveSealed(poolsDir, job, savedPool{p.Index(), leases})
-	} else {
-		err = v.env.RemoveSealed(poolsDir, job)
+	if p.saved.Key != [32]byte{} {
+		if err = v.env.SaveSealed(poolsDir, job, p.saved); err == nil {
+			return
+		}
 	}
-	if err != nil {
+	if err = errors.Join(err, v.env.RemoveSealed(poolsDir, job)); err != nil {
 		v.env.Log.Warn("cannot record a pool's messages for a restart", "job", job.JobID(), "err", err)
+	}
+}
+
+// endLink frees a pool's memory when its last link ends.
+func (v *Service) endLink(p *relayedPool) {
+	v.mu.Lock()
+	p.links--
+	p.until = v.env.Now() + poolRetention
+	isIdle := p.links == 0
+	v.mu.Unlock()
+	if isIdle {
+		p.Flush()
 	}
 }
 

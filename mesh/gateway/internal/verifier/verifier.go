@@ -116,6 +116,8 @@ type Service struct {
 	long      chan struct{} // holds a token while a long recomputation is on the gateway's CPU
 	dossiers  *dossierTable // nil without a runner
 
+	savingPools sync.Mutex // orders the creation of pools and the writes of their files; taken before mu
+
 	mu          sync.Mutex
 	queue       queue
 	passed      map[record.NodeID]uint32 // checks that a provider has passed since its last refund
