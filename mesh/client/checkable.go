@@ -25,8 +25,7 @@ func (c *Client) askCheckable(
 			return rep, err
 		}
 		if storage.Room > 0 && r.Exchanged > storage.Room {
-			const why = "the gateway has no room to keep the gradients that the devices exchange"
-			return wire.CheckableReply{No: true, Why: why}, nil
+			return wire.CheckableReply{No: true, Why: whyNoRoom}, nil
 		}
 	}
 	if level, err := c.Level(ctx); err != nil || level < record.LevelDelivery {
@@ -38,31 +37,46 @@ func (c *Client) askCheckable(
 	return wire.CallAny(ctx, c.picker, ids, wire.Checkable, q)
 }
 
+const whyNoRoom = "the gateway has no room to keep the gradients that the devices exchange"
+
 func (r Request) declaresSize() bool {
 	return r.Exchanged > 0 || wire.DeclaresSize(record.Job{Needs: r.Needs, Limits: r.Limits})
 }
 
+// mayExceedCheckers reports whether only a gateway can tell that a request's tasks have a checker.
+func (r Request) mayExceedCheckers() bool { return r.declaresSize() || sniff.UsesDevice(r.Module) }
+
 // chooseChecks opts a request out of checks that no machine could make, so that its provider's pay does not wait for
-// them. It refuses such a request if it has Verify.
+// them, and calls its Unchecked function. It refuses such a request if it has Verify.
 func (c *Client) chooseChecks(ctx context.Context, r *Request, body record.Body) error {
-	if !r.Verify { // The gateway may keep more messages than it can promise, and a free check need not be certain.
-		r.Exchanged = 0
-	}
-	if r.uncheckable || !r.declaresSize() {
+	if r.uncheckable || !r.declaresSize() && (r.Unchecked == nil || !r.mayExceedCheckers()) {
 		return nil
 	}
 	rep, err := c.askCheckable(ctx, *r, body, r.Preflight || r.Verify)
-	if err == nil && r.Verify {
+	if err != nil {
+		return err
+	}
+	if r.Verify && rep.No {
 		return rep.VerifyError()
 	}
-	r.uncheckable = rep.No
-	return err
+	// The gateway may keep more messages than it can promise, and a free check need not be certain.
+	r.uncheckable = rep.No && rep.Why != whyNoRoom
+	if rep.Why != "" && r.Unchecked != nil {
+		r.Unchecked(rep.Why, r.uncheckable)
+	}
+	return nil
+}
+
+// CheckLimit asks a gateway on which of its providers a task of a job without filters could exceed every checker.
+func (c *Client) CheckLimit(ctx context.Context, gateway record.NodeID) (wire.CheckLimitReply, error) {
+	q := wire.QuoteRequest{Terms: c.terms(Request{MaxPrice: c.Mesh().Value.Params.Reserve}, gateway)}
+	return wire.Call(ctx, c.endpoint, gateway, wire.CheckLimit, q)
 }
 
 // forecastChecks fills in how a request's tasks would be checked.
 func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body, f *Forecast) (err error) {
 	var rep wire.CheckableReply
-	if r.declaresSize() || sniff.UsesDevice(r.Module) {
+	if r.mayExceedCheckers() {
 		rep, err = c.askCheckable(ctx, r, body, f.Refusal == nil)
 	}
 	terms := c.terms(r, c.Gateway())

@@ -93,6 +93,9 @@ type Request struct {
 	NoHub bool
 	// HubFailed, if not nil, is called with the reason why such inputs are uploaded although the gateway has a hub.
 	HubFailed func(error)
+	// Unchecked, if not nil, is called before the upload if the mesh may lack a checker for the job's tasks. The flag
+	// says that it does, so that the job is submitted without checks.
+	Unchecked func(why string, isCertain bool)
 
 	secret   []byte // replaces the tenant's secret for a job without retention
 	hashOnly bool   // nothing will be uploaded, so even a file that exceeds the quota is hashed

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -13,7 +15,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A drawn task's pay waits for a checker. Admission therefore decides whether one exists, from the size that the job
+// A tenant is told before its job runs whether a checker exists. This file decides that from the size that the job
 // declares.
 
 const (
@@ -56,27 +58,63 @@ func (c checkCapacity) shortage(j record.Job) string {
 	return ""
 }
 
+// A checkGap counts the providers that could get a job, and those on which a task could exceed every checker.
+type checkGap struct {
+	providers, uncovered int
+	// Of the uncovered providers, checked is the device memory in bytes up to which a task is checked on each of them,
+	// and largest is the most that it could use on one.
+	checked, largest uint64
+}
+
+// gap compares what a job's tasks can use on each provider with what its checkers have. A job that declares no device
+// memory can fill any device.
+func (c checkCapacity) gap(j record.Job, providers []fleet.Cover) checkGap {
+	g := checkGap{providers: len(providers), checked: math.MaxUint64}
+	here := c.perDevice(j)
+	if c.shortage(j) != "" {
+		here = 0
+	}
+	for _, p := range providers {
+		need, has := min(cmp.Or(declaredVRAM(j), p.VRAM), p.VRAM), max(here, p.CheckerVRAM)
+		if need > has {
+			g.uncovered++
+			g.checked = min(g.checked, has)
+			g.largest = max(g.largest, need)
+		}
+	}
+	return g
+}
+
 // decide says whether a job can be checked, either within the capacity or by other providers.
 func (c checkCapacity) decide(j record.Job, gatewayOnly bool, others fleet.Coverage) wire.CheckableReply {
-	shortage := c.shortage(j)
+	shortage, gap := c.shortage(j), c.gap(j, others.Providers)
 	switch {
-	case others.Covered > 0 && others.Covered == others.Providers:
+	case gap.uncovered == 0 && (gap.providers > 0 || shortage == ""):
 		return wire.CheckableReply{}
-	case shortage == "" && declaredVRAM(j) == 0 && others.LargestVRAM > c.perDevice(j):
+	case shortage == "":
 		return wire.CheckableReply{Why: fmt.Sprintf(
 			"the job declares no device memory, and a task that uses more than %s may find no checker",
-			humanize.Size(c.perDevice(j)))}
-	case shortage == "":
-		return wire.CheckableReply{}
+			humanize.Size(gap.checked))}
 	case gatewayOnly:
 		return wire.CheckableReply{No: true, Why: shortage + ", and no provider may check this job"}
 	// The providers that have a checker must not escape their checks, but a paid check has to be certain.
-	case others.Covered > 0:
+	case slices.ContainsFunc(others.Providers, func(p fleet.Cover) bool { return p.CheckerVRAM > 0 }):
 		return wire.CheckableReply{No: j.Check == record.CheckAll, Why: fmt.Sprintf(
-			"%s, and another provider could check only %d of the %d that fit", shortage, others.Covered, others.Providers)}
+			"%s, and another provider could check only %d of the %d that fit",
+			shortage, gap.providers-gap.uncovered, gap.providers)}
 	}
 	return wire.CheckableReply{No: others.Final || j.Check == record.CheckAll,
 		Why: shortage + ", and no exact provider of a second owner fits the job and may check it"}
+}
+
+// coverage returns the checkers of the providers that could get a job. The tasks of the gateway's own node need none
+// unless the job pays for checks, because they are never drawn.
+func (g *Gateway) coverage(ctx context.Context, q wire.PreflightRequest, gatewayOnly bool) (fleet.Coverage, error) {
+	c, err := g.fleet.Coverage(ctx, q, func(id record.NodeID) bool { return !gatewayOnly && g.verifier.MayCheck(id) })
+	if q.Quote.Terms.Check != record.CheckAll {
+		c.Providers = slices.DeleteFunc(c.Providers, func(p fleet.Cover) bool { return p.Node == g.env.ID })
+	}
+	return c, err
 }
 
 // checkable handles the Checkable RPC.
@@ -87,15 +125,14 @@ func (g *Gateway) checkable(ctx context.Context, _ wire.Caller, q wire.Checkable
 		return wire.CheckableReply{}, nil
 	}
 	gatewayOnly := q.GatewayOnly || terms.NoRetention
-	mayCheck := func(id record.NodeID) bool { return !gatewayOnly && g.verifier.MayCheck(id) }
 	for {
-		others, err := g.fleet.Coverage(ctx, q.Job, mayCheck)
+		others, err := g.coverage(ctx, q.Job, gatewayOnly)
 		if err != nil {
 			return wire.CheckableReply{}, err
 		}
 		rep := capacity.decide(terms, gatewayOnly, others)
 		rep.ExceedsGateway = !fitsHere
-		lacksCheckers := !fitsHere && !gatewayOnly && (rep.No || others.Covered == 0)
+		lacksCheckers := !fitsHere && !gatewayOnly && rep.Why != ""
 		if !lacksCheckers || others.Final || !q.Job.Wait {
 			return rep, nil
 		}
@@ -103,6 +140,18 @@ func (g *Gateway) checkable(ctx context.Context, _ wire.Caller, q wire.Checkable
 			return rep, ctx.Err()
 		}
 	}
+}
+
+// checkLimit handles the CheckLimit RPC.
+func (g *Gateway) checkLimit(ctx context.Context, _ wire.Caller, q wire.QuoteRequest) (wire.CheckLimitReply, error) {
+	others, err := g.coverage(ctx, wire.PreflightRequest{Quote: q}, false)
+	gap := g.cfg.checkCapacity().gap(q.Terms, others.Providers)
+	if err != nil || gap.uncovered == 0 {
+		return wire.CheckLimitReply{}, err
+	}
+	return wire.CheckLimitReply{
+		Providers: uint32(gap.providers), Uncovered: uint32(gap.uncovered), Checked: gap.checked, Largest: gap.largest,
+	}, nil
 }
 
 // checkVerifiable refuses a job that pays for checks which no machine could make. A client of an earlier release does

@@ -12,7 +12,11 @@ func TestWhichJobsCanBeChecked(t *testing.T) {
 	const gib = 1 << 30
 	capacity := checkCapacity{device: 4 * gib, guest: 2 * gib}
 	covering := func(n int) fleet.Coverage {
-		return fleet.Coverage{Providers: 2, Covered: n, LargestVRAM: 24 * gib, Final: true}
+		c := fleet.Coverage{Providers: []fleet.Cover{{VRAM: 24 * gib}, {VRAM: 24 * gib}}, Final: true}
+		for i := range n {
+			c.Providers[i].CheckerVRAM = 24 * gib
+		}
+		return c
 	}
 	fits, large := record.Needs{VRAM: 4 * gib}, record.Needs{VRAM: 4*gib + 1}
 	for name, tc := range map[string]struct {
@@ -36,7 +40,9 @@ func TestWhichJobsCanBeChecked(t *testing.T) {
 			unchecked: true, unverifiable: true, why: "of memory"},
 		"no size":                {others: covering(0), why: "declares no device memory"},
 		"no size, but checkers":  {others: covering(2)},
-		"no size, small devices": {others: fleet.Coverage{Providers: 1, LargestVRAM: gib}},
+		"no size, small devices": {others: fleet.Coverage{Providers: []fleet.Cover{{VRAM: gib}}}},
+		"no size, a smaller checker": {why: "more than 8",
+			others: fleet.Coverage{Providers: []fleet.Cover{{VRAM: 24 * gib, CheckerVRAM: 8 * gib}}}},
 	} {
 		for mode, no := range map[record.CheckMode]bool{record.CheckSample: tc.unchecked, record.CheckAll: tc.unverifiable} {
 			got := capacity.decide(record.Job{Needs: tc.needs, Limits: tc.limits, Check: mode}, tc.gatewayOnly, tc.others)

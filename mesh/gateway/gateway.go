@@ -172,6 +172,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Submit, g.submit)
 	wire.Handle(m, wire.Preflight, g.preflight)
 	wire.Handle(m, wire.Checkable, g.checkable)
+	wire.Handle(m, wire.CheckLimit, g.checkLimit)
 	wire.HandleStream(m, wire.Watch, g.watch)
 	wire.HandleStream(m, wire.Jobs, g.list)
 	wire.HandleStream(m, wire.Tasks, g.tasks)

@@ -20,8 +20,8 @@ const (
 	maxText           = 128
 	maxSlots          = 4096   // slots per device
 	maxAdvertTTL      = 85_000 // ms: 80 s plus an allowance for clock skew
-	// advertRetention is how long a node remains a candidate after its advert has expired, in ms.
-	advertRetention = 300_000
+	// AdvertRetention is how long a node remains a candidate after its advert has expired, in ms.
+	AdvertRetention = 300_000
 	slotHoldTimeout = 5_000 // slotHoldTimeout is how long a Step holds its slots while waiting for Decide, in ms.
 	// noBidBackoff is how long a node counts as busy after it fails to answer a bid request, in ms.
 	noBidBackoff     = 1_000
@@ -187,7 +187,7 @@ func checkAdvert(now record.Millis, a *record.Advert) error {
 func (b *Book) purge(now record.Millis) bool {
 	was := len(b.nodes)
 	for id, n := range b.nodes {
-		if n.devices[0].advert.Expires+advertRetention <= now && !n.busy() && n.suspendedUntil <= now &&
+		if n.devices[0].advert.Expires+AdvertRetention <= now && !n.busy() && n.suspendedUntil <= now &&
 			n.reputation == (Reputation{}) {
 			delete(b.nodes, id)
 			b.index = index{}
@@ -370,7 +370,7 @@ func (b *Book) candidates(now record.Millis) []Candidate {
 	all := make([]Candidate, 0, len(b.nodes))
 	for _, n := range b.nodes {
 		for _, d := range n.devices {
-			if d.advert.Expires+advertRetention > now {
+			if d.advert.Expires+AdvertRetention > now {
 				all = append(all, d.candidate(now))
 			}
 		}

@@ -274,14 +274,14 @@ func TestBookWaits(t *testing.T) {
 		w, ids := newTestBook(t, 1)
 		late := w.nodes[ids[0]].devices[0].advert.Expires
 		k := task()
-		k.Terms.Expires = late + 2*advertRetention
+		k.Terms.Expires = late + 2*AdvertRetention
 		w.Enqueue(late, k)
-		for at := late; at < late+advertRetention; at += 1000 {
+		for at := late; at < late+AdvertRetention; at += 1000 {
 			if steps := w.Next(at); len(steps) != 0 {
 				t.Fatalf("%+v, %d ms after the advert's end", steps, at-late)
 			}
 		}
-		if steps := w.Next(late + advertRetention); len(steps) != 1 || steps[0].Err == nil {
+		if steps := w.Next(late + AdvertRetention); len(steps) != 1 || steps[0].Err == nil {
 			t.Errorf("%+v, want no match", steps)
 		}
 	})
@@ -368,8 +368,8 @@ func TestAdvertRefused(t *testing.T) {
 		t.Errorf("one node too many: %v, want ErrAdvert", err)
 	}
 	a := good(1).Advert
-	a.Expires = now + 2*advertRetention
-	later := now + 2*advertRetention - 1000
+	a.Expires = now + 2*AdvertRetention
+	later := now + 2*AdvertRetention - 1000
 	if err := b.Advert(later, stranger, a); err != nil {
 		t.Errorf("after the other adverts expired: %v", err)
 	}

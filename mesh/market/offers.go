@@ -148,10 +148,11 @@ func (r Reason) Explain() string {
 // IsLasting reports whether a phrase of Offer.Explain gives a reason that waiting does not remove.
 func IsLasting(phrase string) bool {
 	i := slices.Index(explanations[:], phrase)
-	return i > 0 && Reason(i).isLasting()
+	return i > 0 && Reason(i).IsLasting()
 }
 
-func (r Reason) isLasting() bool { return r != Stale && !transientReasons.has(r) }
+// IsLasting reports whether waiting does not remove the reason.
+func (r Reason) IsLasting() bool { return r != Stale && !transientReasons.has(r) }
 
 // Away reports whether a node is unavailable even though this book has assigned no task to it. In that case, the
 // node's owner or another gateway is using the device.

@@ -28,7 +28,7 @@ func (b *Book) ProspectFor(now record.Millis, t Task) Prospect {
 	}
 	listed := map[record.NodeID]bool{}
 	for _, o := range b.OffersFor(now, t) {
-		if !slices.ContainsFunc(o.Why, Reason.isLasting) && !listed[o.Node] {
+		if !slices.ContainsFunc(o.Why, Reason.IsLasting) && !listed[o.Node] {
 			p.Nodes, listed[o.Node] = append(p.Nodes, o.Node), true
 		}
 	}

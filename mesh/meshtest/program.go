@@ -17,7 +17,7 @@ type Program struct {
 	List  []kernel.Command
 	Steps int
 	Pause time.Duration
-	// Padding is the number of zero bytes that follow Data on the device, unless the module serves or pools.
+	// Padding is the number of zero bytes that follow Data on the device.
 	Padding int
 	// Serves makes the module a service without snapshots. It submits List for each request, and responds with the
 	// buffer's bytes.
@@ -106,7 +106,7 @@ func (a Program) serve() []byte {
 	const receive, answer, alloc, write, read, submit = 0, 1, 2, 3, 4, 5
 	size := 4 * len(a.Data)
 	return slices.Concat(
-		invoke(alloc, longNumber(size)), invoke(write, number(1), longNumber(0), number(textAddr), number(size)),
+		invoke(alloc, longNumber(size+a.Padding)), invoke(write, number(1), longNumber(0), number(textAddr), number(size)),
 		[]byte{loop, none},
 		invoke(receive, number(0), number(textAddr)),
 		invoke(submit, number(textAddr+size), number(len(a.List))),
@@ -119,7 +119,7 @@ func (a Program) serveOnce() []byte {
 	const receive, answer, alloc, write, read, submit, i64Eqz = 0, 1, 2, 3, 4, 5, 0x50
 	size := 4 * len(a.Data)
 	return slices.Concat(
-		number(counterAddr), []byte{load, 3, 0, i64Eqz, opIf, none}, invoke(alloc, longNumber(size)),
+		number(counterAddr), []byte{load, 3, 0, i64Eqz, opIf, none}, invoke(alloc, longNumber(size+a.Padding)),
 		invoke(write, number(1), longNumber(0), number(textAddr), number(size)),
 		number(counterAddr), []byte{i64, 1, store, 3, 0, end},
 		invoke(receive, number(0), number(0)),

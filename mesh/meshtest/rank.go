@@ -27,7 +27,8 @@ func (a Program) rank(memory []byte) (_, code []byte) {
 	}
 	sumAddr := replyAddr + replyHeader
 	return memory, slices.Concat(
-		word(startedAddr), []byte{i32Eqz, opIf, none}, assign(startedAddr, number(1)), invoke(alloc, longNumber(size)),
+		word(startedAddr), []byte{i32Eqz, opIf, none}, assign(startedAddr, number(1)),
+		invoke(alloc, longNumber(size+a.Padding)),
 		invoke(write, number(1), longNumber(0), number(textAddr), number(size)), []byte{end},
 
 		invoke(receive, number(replyAddr), number(replyHeader+size)),

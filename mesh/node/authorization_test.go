@@ -232,6 +232,7 @@ func everyRPC(
 		rpcCallOf(wire.Releases, wire.ReleasesRequest{}),
 		rpcCallOf(wire.ReportDeliveries, wire.DeliveryReport{Job: ref}),
 		rpcCallOf(wire.UncheckedResults, wire.Ack{}),
+		rpcCallOf(wire.CheckLimit, wire.QuoteRequest{}),
 		rpcCallOf(wire.Request, wire.ServiceRequest{Job: ref}),
 		rpcCallOf(wire.CallInOrder, wire.OrderedCall{Job: ref}),
 		rpcCallOf(wire.Review, wire.JudgeRequest{}),

@@ -32,11 +32,25 @@ func TestJobTooLargeForEveryCheckerIsUnchecked(t *testing.T) {
 		r := steps(1)
 		for vram, want := range map[uint64]record.CheckMode{1 << 20: record.CheckSample, 2 << 20: record.Unchecked} {
 			r.Limits.VRAM = vram
+			isAnnounced := false
+			r.Unchecked = func(_ string, isCertain bool) { isAnnounced = isCertain }
 			f := orFatal(c.Forecast(t.Context(), r))(t)
 			signed := orFatal(c.Prepare(t.Context(), r))(t).Job.Value.Check
 			if f.Check != want || signed != want || strings.Contains(f.CheckNote, "memory") != (want == record.Unchecked) {
 				t.Errorf("%d bytes: the forecast is %+v and the job has %v, want %v", vram, f, signed, want)
 			}
+			if isAnnounced != (want == record.Unchecked) {
+				t.Errorf("%d bytes: the job is announced as unchecked: %t", vram, isAnnounced)
+			}
+		}
+		var warning string
+		r.Limits.VRAM, r.Unchecked = 0, func(why string, _ bool) { warning = why }
+		p, _ := meshtest.Adder(1, 1)
+		r.Module = p.Wasm()
+		orFatal(c.Prepare(t.Context(), r))(t)
+		limit := orFatal(c.CheckLimit(t.Context(), m.Gate.ID()))(t)
+		if !strings.Contains(warning, "declares no") || limit.Uncovered != 1 || limit.Checked != 1<<20 {
+			t.Errorf("without a size, the warning is %q, and the limit %+v", warning, limit)
 		}
 		r.Limits.VRAM = 2 << 20
 		_, errOlderClient := c.Send(t.Context(), prepareWithMode(t, m, c, r, record.CheckAll))

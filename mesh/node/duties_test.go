@@ -30,6 +30,7 @@ func awaitDuty(t *testing.T, owner *client.Client, n *meshtest.Node, kind string
 func TestDeliveryShowsAsADutyAndExplainsAWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newEvidenceMesh(t, meshtest.Call.Honest)
+		m.gateway.Each *= 4 // The provider returns long before the gateway has repeated the whole task.
 		operator := meshtest.NewKey(t)
 		m.Gate.Stop()
 		m.Gate.Config.Operator, m.seller.Config.Operator = operator.ID(), operator.ID()

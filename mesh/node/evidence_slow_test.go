@@ -175,10 +175,13 @@ func TestResumedRunIsCheckedInIntervals(t *testing.T) {
 		second.Key, second.Config.Provider, second.Config.Workers.Device = meshtest.NewKey(t), true, "cpu"
 		time.Sleep(25 * time.Second)
 		m.seller.Crash()
-		time.Sleep(2 * time.Minute) // A SlowCPU slows one run at a time, and the gateway first tries the lost lease.
+		firstVerdict(t, m.c, job, 20*time.Minute) // A SlowCPU slows one run at a time, so the lost lease goes first.
+		m.gateway.Calls.Store(0)
 		m.Add(second)
 		r := first(until(t, m.c, job, wire.Settled), wire.Settled).Receipt.Value
-		v := firstVerdict(t, m.c, job, 10*time.Minute)
+		time.Sleep(10 * time.Minute)
+		all := orFatal(m.c.Checks(t.Context(), job))(t).Verdicts
+		v := all[len(all)-1]
 		if v.Result != record.CheckPassed || v.Parts == 0 || r.Before == nil || m.gateway.Calls.Load() < 200 {
 			t.Errorf("a run that resumed from %+v has the verdict %+v", r.Before, v)
 		}

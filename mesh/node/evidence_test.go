@@ -95,10 +95,24 @@ func TestRunWithoutCommitmentsIsOneInterval(t *testing.T) {
 	})
 }
 
-// The provider is away when the gateway asks for its states, and has restarted when it returns.
+func TestTaskIsRepeatedWholeWhileItsProviderIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newEvidenceMesh(t, meshtest.Call.Honest)
+		p, _ := meshtest.Adder(100, 1)
+		job, _ := m.settle(p)
+		m.seller.Stop()
+		if v := firstVerdict(t, m.c, job, 10*time.Minute); v.Result != record.CheckPassed || v.Parts != 0 {
+			t.Errorf("the verdict is %+v", v)
+		}
+	})
+}
+
+// The provider is away when the gateway asks for its states, and has restarted when it returns. The gateway then gives
+// up its run of the whole task.
 func TestPayIsHeldUntilTheEvidenceArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newEvidenceMesh(t, meshtest.Call.Honest)
+		m.gateway.Each *= 4
 		p, _ := meshtest.Adder(100, 1)
 		job, price := m.settle(p)
 		m.seller.Stop()
@@ -109,7 +123,8 @@ func TestPayIsHeldUntilTheEvidenceArrives(t *testing.T) {
 		}
 		m.seller.Start()
 		v := firstVerdict(t, m.c, job, 10*time.Minute)
-		if b := balanceOf(t, m.c, m.seller.Key.ID()); v.Result != record.CheckPassed || b.Earned == 0 {
+		b := balanceOf(t, m.c, m.seller.Key.ID())
+		if v.Result != record.CheckPassed || v.Parts == 0 || b.Earned == 0 {
 			t.Errorf("after its return, the provider has %+v, and the verdict is %+v", b, v)
 		}
 		m.Verify()

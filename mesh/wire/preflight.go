@@ -71,6 +71,18 @@ func (r CheckableReply) VerifyError() error {
 		Next: "leave out --verify, or make the job smaller"}
 }
 
+// A CheckLimitReply describes the providers on which a task could use more device memory than any of its checkers has.
+// It is zero if there is none.
+type CheckLimitReply struct {
+	// Uncovered is the number of such providers, and Providers that of all.
+	Uncovered uint32 `cbor:"1,keyasint,omitempty" json:"uncovered_providers"`
+	Providers uint32 `cbor:"2,keyasint,omitempty" json:"providers"`
+	// Checked is the device memory in bytes up to which a task can be checked on every provider.
+	Checked uint64 `cbor:"3,keyasint,omitempty" json:"checked_bytes"`
+	// Largest is the device memory in bytes that a checker would need to cover them all.
+	Largest uint64 `cbor:"4,keyasint,omitempty" json:"largest_bytes"`
+}
+
 // DeclaresSize reports whether a job asks for device memory, or for more of the module's memory than every gateway has.
 // Any other job is admitted as checkable.
 func DeclaresSize(j record.Job) bool {

@@ -179,6 +179,8 @@ var (
 	Abandon   = RPC[AbandonRequest, Ack]{"abandon", Anyone}
 	// Checkable is a gateway's decision whether a job's results could be checked. It needs record.LevelDelivery.
 	Checkable = RPC[CheckableRequest, CheckableReply]{"checkable", Anyone}
+	// CheckLimit has a gateway say up to which size it can have a job's tasks checked.
+	CheckLimit = RPC[QuoteRequest, CheckLimitReply]{"check-limit", Anyone}
 
 	// Provider RPC behind Preflight.
 	TaskMemory = RPC[Ack, TaskMemoryReply]{"task-memory", Gateway}

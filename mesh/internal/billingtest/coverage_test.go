@@ -15,6 +15,14 @@ func (c coverage) count(topic string, name any) { c[fmt.Sprintf("%s: %v", topic,
 func (c coverage) add(w *world) {
 	c.count("schedules", map[bool]string{false: "passed", true: "failed"}[w.t.Failed()])
 	c.count("jobs", w.kind)
+	for what, is := range map[string]bool{
+		"default asks": w.asks == defaultAsks, "dearer checkers": w.asks == dearerAsks, "a small provider": w.otherIsSmall,
+		"one owner": w.oneOwner, "a gateway that sells": w.gatewaySells, "a small gateway": w.gateway == small,
+	} {
+		if is {
+			c.count("meshes with", what)
+		}
+	}
 	for _, why := range w.excused {
 		c.count("excused", why)
 	}

@@ -11,18 +11,77 @@ import (
 // excuseAs notes that a lease falls under an exception to an invariant. A run counts these.
 func (w *world) excuseAs(why string) { w.excused = append(w.excused, why) }
 
-// hasCapableChecker reports whether a machine other than its provider could recompute a lease.
-func (w *world) hasCapableChecker(l *lease) bool {
-	return w.gateway != small || w.checker && l.provider != w.machines[theOther].Key.ID()
+// capableCheckers counts the machines other than its provider that could recompute a lease, and are never away for
+// long. A cheat's machine is not among them.
+func (w *world) capableCheckers(l *lease) (n int) {
+	if w.gateway != small {
+		n++
+	}
+	for _, m := range w.providers() {
+		isUnable := w.isSmall(m) || m == w.subject && (w.cheats() || w.wasSubject(l, away, offMarket, refusing))
+		if m.Key.ID() != l.provider && !w.oneOwner && !isUnable {
+			n++
+		}
+	}
+	return n
 }
 
-// mayHaveLostMessages reports whether the gateway has crashed, or its disk has failed. Nobody can recompute a rank
-// without the messages that the gateway has relayed to it.
-func (w *world) mayHaveLostMessages() bool {
-	disk := site{w.machines[theGateway], diskWrite}
-	return slices.ContainsFunc(w.firings(), func(f firing) bool {
-		return f.fault != "" && f.site == disk || f.target == theGateway && (f.action == fillDisk || f.action == crash)
-	})
+// A condition is what a long action does to a provider.
+type condition uint8
+
+const (
+	away      condition = iota + 1
+	offMarket           // it goes on advertising, so a check waits for it
+	refusing
+)
+
+func (a action) condition() condition {
+	switch a {
+	case crash, switchOff, disconnect:
+		return away
+	case pause, drain, closeWindow, fillDisk:
+		return offMarket
+	case refuseTenant, refuseTier:
+		return refusing
+	}
+	return 0
+}
+
+// longActions returns the subject's actions that last for days and have begun before a lease's verdict.
+func (w *world) longActions(l *lease) (list []action) {
+	for _, f := range w.firings() {
+		if f.lasts >= forDays && (l.checkedAt == 0 || f.time <= l.checkedAt) {
+			list = append(list, f.action)
+		}
+	}
+	return list
+}
+
+// wasSubject reports whether the subject has come into one of some conditions for days, before a lease's verdict.
+func (w *world) wasSubject(l *lease, conditions ...condition) bool {
+	return slices.ContainsFunc(w.longActions(l), func(a action) bool { return slices.Contains(conditions, a.condition()) })
+}
+
+// isKeptFromDelivering reports whether a lease's provider has not stayed online with its device. A drain does not keep
+// it from anything.
+func (w *world) isKeptFromDelivering(l *lease) bool {
+	keeps := func(a action) bool { return a.condition() == away || a.condition() == offMarket && a != drain }
+	hasHours := len(w.subject.usual.Windows) > 0
+	return l.provider == w.subject.Key.ID() && (hasHours || slices.ContainsFunc(w.longActions(l), keeps))
+}
+
+// awaitsItsOnlyChecker reports whether only the subject could check a lease, and is off the market for days.
+func (w *world) awaitsItsOnlyChecker(l *lease) bool {
+	return l.provider != w.subject.Key.ID() && !w.oneOwner && w.capableCheckers(l) == 0 && w.wasSubject(l, offMarket)
+}
+
+// isTie reports whether one machine has contradicted a lease's provider, and no other could decide between them.
+func (w *world) isTie(l *lease) bool {
+	if w.gateway != small || w.isHonest(l.provider) {
+		return false
+	}
+	// A wrong kernel call is a proof, if its provider signs it.
+	return w.capableCheckers(l) == 1 && (w.overbills || w.withholds != nothing)
 }
 
 // hasLostRankWithUnknownInput reports whether a pool has lost a rank, and a message to a rank may have gone unanswered.
@@ -31,14 +90,9 @@ func (w *world) mayHaveLostMessages() bool {
 func (w *world) hasLostRankWithUnknownInput() bool {
 	isLost := func(l *lease) bool { return !l.receipt.End.Paid() }
 	breaksRelay := func(f firing) bool {
-		return f.fault != "" && f.verb == "serve" || f.target == theGateway && f.action == switchOff
+		return f.fault != "" && f.verb == "serve" || f.target == theGateway && (f.action == switchOff || f.action == crash)
 	}
 	return w.kind == pooled && slices.ContainsFunc(w.book.leases, isLost) && slices.ContainsFunc(w.firings(), breaksRelay)
-}
-
-// hasOnlyACheatAsChecker reports whether a lease is its provider's word against a cheat's, with nobody to decide.
-func (w *world) hasOnlyACheatAsChecker(l *lease) bool {
-	return w.bonded && w.cheats() && !w.hasCapableChecker(l)
 }
 
 // forfeits reports whether a lease's provider has left for good without delivering it.

@@ -39,6 +39,7 @@ type lastingFault struct {
 type firing struct {
 	event
 	site
+	time record.Millis
 }
 
 // An injector counts the points that a world passes.
@@ -79,7 +80,7 @@ func (w *world) reach(p point) (o outcome) {
 		}
 		w.logf("%v [%v %s]", e, p.at, p.verb)
 		o.fired = true
-		w.fired = append(w.fired, firing{e, p.site})
+		w.fired = append(w.fired, firing{e, p.site, record.At(time.Now())})
 		if e.fault != "" {
 			w.lasting[p.site] = lastingFault{e.fault, time.Now().Add(e.lasts)}
 			continue

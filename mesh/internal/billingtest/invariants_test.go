@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -18,6 +19,7 @@ func (w *world) assertInvariants() {
 		w.assertPaidOnlyIfRecomputed(l)
 		w.assertHonestLeaseIsPaid(l)
 		w.assertKeptWorkIsPaid(l)
+		w.assertPayIsPrompt(l)
 	}
 	if w.kind == durable {
 		for _, j := range w.tenant.jobs {
@@ -69,10 +71,10 @@ func (w *world) assertPaidOnlyIfRecomputed(l *lease) {
 
 func (w *world) assertNobodyCouldCheck(l *lease) {
 	switch {
-	case !w.hasCapableChecker(l):
+	case w.capableCheckers(l) == 0:
 		w.excuseAs("paid unchecked: no machine is capable")
-	case w.kind == pooled && w.mayHaveLostMessages():
-		w.excuseAs("paid unchecked: the gateway has lost a pool's messages")
+	case w.isTie(l):
+		w.excuseAs("paid unchecked: one checker's word against a cheat's")
 	case !w.isSurelyWrong(l) && w.hasLostRankWithUnknownInput():
 		w.excuseAs("paid unchecked: the input of a lost rank is unknown")
 	default:
@@ -87,8 +89,6 @@ func (w *world) assertHonestLeaseIsPaid(l *lease) {
 	case !w.isHonest(l.provider):
 	case w.forfeits(l):
 		w.excuseAs("honest but refunded: it has left for good without delivering")
-	case l.check.Result == record.CheckSuspect && w.hasOnlyACheatAsChecker(l):
-		w.excuseAs("honest but refunded: its only checker is a cheat")
 	case l.isUpheld:
 		w.t.Errorf("a challenge takes an honest provider's pay: %s", w.describe(l))
 	case l.isRefunded():
@@ -97,6 +97,19 @@ func (w *world) assertHonestLeaseIsPaid(l *lease) {
 		w.excuseAs("honest but underpaid: the job's budget has run out")
 	case l.receipt.End == record.Exited && l.paid < due:
 		w.t.Errorf("an honest provider gets less than %v: %s", due, w.describe(l))
+	}
+}
+
+// An honest provider that stays online has its verdict within an hour, whether or not a check is possible. No check of
+// a schedule takes nearly as long.
+func (w *world) assertPayIsPrompt(l *lease) {
+	switch {
+	case !l.drawn || !w.isHonest(l.provider) || l.checkedAt-l.settledAt <= record.Span(time.Hour):
+	case w.isKeptFromDelivering(l):
+	case w.awaitsItsOnlyChecker(l):
+		w.excuseAs("honest but paid late: its only checker is off the market for days")
+	default:
+		w.t.Errorf("an honest provider waits %v for its pay: %s", (l.checkedAt - l.settledAt).Duration(), w.describe(l))
 	}
 }
 
@@ -125,27 +138,46 @@ func (w *world) balance(of record.NodeID) wire.BalanceReply {
 	return b
 }
 
-// An honest provider has its bond and all its pay, less the fees and its share of the cost of hired checkers.
+// An honest provider has its bond and all its pay, less the fees and its share of the cost of hired checkers. No more
+// than the holdback is still held.
 func (w *world) assertHonestProvidersHaveTheirPay() {
-	for _, n := range w.mesh.Sellers {
-		id := n.Key.ID()
+	if w.oneOwner {
+		w.assertOwnerHasItsPay(w.providers(), w.balance(w.operator.ID()).Earned)
+		return
+	}
+	for _, m := range w.providers() {
+		w.assertOwnerHasItsPay([]*machine{m}, 0)
+	}
+}
+
+func (w *world) assertOwnerHasItsPay(machines []*machine, has record.Amount) {
+	var want record.Amount
+	params := w.mesh.File.Value.Params
+	for _, m := range machines {
+		id := m.Key.ID()
 		own := slices.DeleteFunc(slices.Clone(w.book.leases), func(l *lease) bool { return l.provider != id })
 		if !w.isHonest(id) || slices.ContainsFunc(own, (*lease).isRefunded) {
-			continue
+			return
 		}
-		var want record.Amount
-		if w.bonded && n == w.subject.Node {
-			want = bond
+		if w.bonded && m == w.subject {
+			want += bond
 		}
+		var holdback record.Amount
 		for _, l := range own {
-			want += l.paid - l.paid*record.Amount(w.mesh.File.Value.Params.Fee)/1e6
+			want += l.paid - l.paid*record.Amount(params.Fee)/1e6
+			holdback += l.paid * record.Amount(params.Newcomers.Held) / 1e6
 			if l.drawn && l.check.Checker != (record.NodeID{}) {
 				want -= account.ProviderShare(l.paid)
 			}
 		}
-		if b := w.balance(id); b.Earned+b.Held+b.Staked < want {
-			w.t.Errorf("an honest provider lacks some of its pay: %v has %+v, want %v", w.machineOf(id), b, want)
+		b := w.balance(id)
+		has += b.Earned + b.Held + b.Staked
+		if b.Held > holdback {
+			w.t.Errorf("more than the holdback of %v is held: %v has %+v", holdback, m, b)
 		}
+	}
+	if has < want {
+		w.t.Errorf("an honest provider lacks some of its pay: %v has %v, want %v", machines, has, want)
 	}
 }
 
@@ -156,7 +188,9 @@ func (w *world) assertNoHonestProviderIsSuspended() {
 	var missing *machine
 	isMissing := func(n *meshtest.Node) bool {
 		missing = w.machineOf(n.Key.ID())
-		isOffered := func(o wire.NodeOffer) bool { return o.Node == n.Key.ID() && len(o.Why) == 0 }
+		isOffered := func(o wire.NodeOffer) bool {
+			return o.Node == n.Key.ID() && (len(o.Why) == 0 || w.isSmall(missing) && len(o.Why) == 1)
+		}
 		return w.isHonest(n.Key.ID()) && !missing.hasLeft && !slices.ContainsFunc(offers, isOffered)
 	}
 	if !w.runUntil(patience, func() bool {
@@ -190,7 +224,7 @@ func (w *world) assertAcceptedResultsAreRight() {
 
 // All credits that were minted are in the accounts of the parties and the mesh, so none is in an escrow or frozen.
 func (w *world) assertCreditsAreConservedAndFree() {
-	owners := []record.NodeID{{}, w.tenant.ID()} // The zero ID owns the mesh's accounts.
+	owners := []record.NodeID{{}, w.tenant.ID(), w.operator.ID()} // The zero ID owns the mesh's accounts.
 	for _, m := range w.machines {
 		owners = append(owners, m.Key.ID())
 	}

@@ -32,7 +32,7 @@ func TestJobThatExceedsTheGatewayGetsAVerdict(t *testing.T) {
 					Module: p.Wasm(), MaxPrice: meshtest.Price, Needs: record.Needs{VRAM: h.deviceMemory},
 				})
 				w.must(err)
-				w.after(stepTime, w.lowerFloors)
+				w.after(stepTime, w.setAsks)
 				w.runUntil(patience, func() bool {
 					w.must(w.readLedger())
 					leases := w.book.leases[w.book.probations:]

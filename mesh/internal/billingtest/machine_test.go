@@ -168,7 +168,7 @@ func (m *machine) policy() policy.Policy {
 		case refuseTier:
 			p.Tiers = []record.Tier{record.Gold}
 		case raisePrice:
-			p.Floor = 2 * meshtest.Price
+			p.Floor, p.DefaultFloor = 2*meshtest.Price, false
 		case limitResources:
 			p.Limits = policy.Limits{Disk: 2e9, Upload: 125e3, Download: 125e3}
 		}

@@ -35,6 +35,15 @@ const (
 	outputs withholding = "outputs" // it neither uploads nor serves any blob
 )
 
+// The asks of a mesh say what its providers want once the subject has had its chance to win the job.
+type asks string
+
+const (
+	equalAsks   asks = ""
+	defaultAsks asks = "default"
+	dearerAsks  asks = "dearer" // the others ask more than the subject's lease pays
+)
+
 // A setting describes a mesh and its job. The subject is the provider that gets the job first.
 type setting struct {
 	kind                   jobKind
@@ -50,6 +59,11 @@ type setting struct {
 	withholds              withholding
 	excuse                 fault // with which the subject withholds
 	sleeps, largeRequests  bool  // these concern a durable service
+
+	asks         asks
+	otherIsSmall bool // like a small gateway, the other provider lacks the memory for a task
+	oneOwner     bool // of all providers
+	gatewaySells bool
 }
 
 func (s setting) cheats() bool { return s.wrongFrom > 0 || s.overbills }
@@ -109,6 +123,9 @@ func pick[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] 
 // firstDurableSeed is above the seeds that had found faults before there were durable services.
 const firstDurableSeed = 10_000
 
+// firstSmallMeshSeed is above the seeds that had found faults before the machines could differ.
+const firstSmallMeshSeed = 8000
+
 func newSchedule(seed uint64, isDurable bool) schedule {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	s := schedule{setting: d.setting(), absence: pick(d, 2*day, 20*day)}
@@ -131,12 +148,39 @@ func newSchedule(seed uint64, isDurable bool) schedule {
 				lasts: pick(d, time.Second, forDays, forGood)},
 			event{class: afterwards, n: 2, target: theTenant, action: pick(d, erase, orderCheck, challenge)})
 	}
+	if lab := (dice{rand.New(rand.NewPCG(seed, 2))}); seed >= firstSmallMeshSeed && !lab.oneIn(3) {
+		lab.makeSmallMesh(&s)
+	}
 	for _, e := range s.events {
 		s.audited = s.audited || e.action == challenge && s.kind != durable
 		s.tightBudget = s.tightBudget || e.action == topUp && d.oneIn(2)
 		s.bonded = s.bonded || e.action == orderCheck && d.oneIn(2)
 	}
 	return s
+}
+
+// makeSmallMesh turns a schedule into one of a few machines that nobody has tuned for checks.
+func (d dice) makeSmallMesh(s *schedule) {
+	s.gateway = pick(d, small, small, s.gateway)
+	s.checker = d.oneIn(3)
+	s.asks = pick(d, defaultAsks, defaultAsks, dearerAsks)
+	s.otherIsSmall, s.oneOwner, s.gatewaySells = d.oneIn(5), d.oneIn(4), d.oneIn(4)
+	switch d.IntN(4) {
+	case 0:
+		s.events = append(s.events,
+			event{class: subjectStep, n: 1 + d.IntN(steps), target: theSubject, action: drain, lasts: forDays})
+	case 1:
+		s.events = append(s.events, d.shutdown(1+d.IntN(steps))...)
+	}
+}
+
+// shutdown returns the events by which the machines are switched off cleanly at a step, in any order.
+func (d dice) shutdown(step int) (events []event) {
+	roles := []role{theGateway, theSubject, theOther}
+	for _, i := range d.Perm(len(roles)) {
+		events = append(events, event{class: subjectStep, n: step, target: roles[i], action: switchOff, lasts: longOutage})
+	}
+	return events
 }
 
 func (d dice) setting() setting {

@@ -22,6 +22,9 @@ const (
 	// The other providers ask highFloor until the subject has won the job.
 	lowFloor, highFloor = meshtest.Price / 100, meshtest.Price / 4
 	funds, bond         = 5 * meshtest.Price, meshtest.Price / 10
+
+	// These bytes hold the operands of one kernel call, as any gateway's do, but not a task with its padding.
+	tooLittleMemory = 2 << 10
 )
 
 // hardware describes the machines of a world.
@@ -48,7 +51,7 @@ func (s setting) hardware() hardware {
 	case slow:
 		h.gatewayStep = 7 * time.Second
 	case small:
-		h.checkMemory = 256
+		h.checkMemory = tooLittleMemory
 	}
 	return h
 }
@@ -84,12 +87,21 @@ func newWorldOn(t *testing.T, s schedule, h hardware) *world {
 	_, err := w.tenant.Deposit(t.Context(), w.tenant.ID(), funds, "funds")
 	w.must(err)
 	time.Sleep(time.Second)
+	if s.oneOwner {
+		w.ownProviders()
+	}
 	if s.checker {
 		w.passProbation(w.machines[theOther])
 	}
 	if s.bonded {
 		w.passProbation(w.subject)
 		w.stake(w.subject)
+	}
+	if s.otherIsSmall { // The task's module would not notice that it has got no memory.
+		other := w.machines[theOther]
+		other.usual.Floor = 2 * meshtest.Price
+		other.Sell(other.policy())
+		time.Sleep(time.Second)
 	}
 	w.must(w.readLedger())
 	w.book.probations = len(w.book.leases)
@@ -113,7 +125,11 @@ func (w *world) configureMember(n *meshtest.Node, h hardware) {
 		w.newMachine(theKeeper, n)
 		return
 	}
-	w.newMachine(theGateway, n)
+	m := w.newMachine(theGateway, n)
+	if w.gatewaySells {
+		m.usual = policy.Policy{Floor: 2 * highFloor, Slots: 1}
+		n.Config.Provider, n.Config.Policy, n.Config.Operator = true, m.usual, w.operator.ID()
+	}
 	n.Config.CheckMemory = h.checkMemory
 	if h.gatewayStep > 0 {
 		n.Config.Workers.Start = (&meshtest.SlowCPU{Each: h.gatewayStep}).Start
@@ -123,6 +139,9 @@ func (w *world) configureMember(n *meshtest.Node, h hardware) {
 func (w *world) newProvider(r role, h hardware) *machine {
 	m := w.newMachine(r, &meshtest.Node{})
 	device := kernel.Info{Model: "rtx4090", Backend: "simulated", VRAM: h.deviceMemory, Speed: 1000, Simulated: true}
+	if r == theOther && w.otherIsSmall {
+		device.VRAM = tooLittleMemory
+	}
 	m.usual = policy.Policy{Floor: highFloor, Slots: 1}
 	m.Config.Workers.Start = meshtest.Cheat(meshtest.Call.Honest).StartAs(device)
 	if r == theSubject {
@@ -164,6 +183,28 @@ func (w *world) passProbation(m *machine) {
 	}))
 }
 
+// ownProviders makes the operator the owner of every node that sells.
+func (w *world) ownProviders() {
+	for _, m := range w.providers() {
+		consent, err := record.Sign(m.Key, record.Owned{Owner: w.operator.ID()})
+		w.must(err)
+		_, err = w.tenant.AppendAs(w.t.Context(), w.operator,
+			record.Entry{Kind: record.TypeOwn, Idem: consent.Ref(), Own: &record.Own{Node: &consent}})
+		w.must(err)
+	}
+}
+
+func (w *world) isSmall(m *machine) bool { return m.role == theOther && w.otherIsSmall }
+
+func (w *world) providers() (list []*machine) {
+	for _, m := range w.machines {
+		if m.Config.Provider {
+			list = append(list, m)
+		}
+	}
+	return list
+}
+
 func (w *world) stake(m *machine) {
 	_, err := w.tenant.Deposit(w.t.Context(), m.Key.ID(), bond, "bond")
 	w.must(err)
@@ -172,10 +213,18 @@ func (w *world) stake(m *machine) {
 	w.must(err)
 }
 
-// lowerFloors lets every provider check at the rate of any lease.
-func (w *world) lowerFloors() {
-	for _, m := range w.machines {
-		m.usual.Floor = lowFloor
+// setAsks gives the providers the asks of the setting.
+func (w *world) setAsks() {
+	for _, m := range w.providers() {
+		switch {
+		case w.isSmall(m):
+		case w.asks == defaultAsks:
+			m.usual.Floor, m.usual.DefaultFloor = 0, true
+		case w.asks == equalAsks:
+			m.usual.Floor = lowFloor
+		case m != w.subject:
+			m.usual.Floor = 2 * highFloor
+		}
 		if !m.isOff {
 			m.Sell(m.policy())
 		}

@@ -77,6 +77,7 @@ func (w *world) play() {
 	w.arm(false)
 	w.runUntil(patience, func() bool { return w.outages == 0 })
 	if len(w.returns) > 0 {
+		w.runUntil(patience, func() bool { return w.isAtRest() || !w.book.awaitsVerdict() })
 		w.passAbsence()
 	}
 	w.runUntil(patience, w.isAtRest)
@@ -118,8 +119,6 @@ func (w *world) mayWaitForDays(l *lease) bool {
 	if w.gateway == slow && time.Since(w.book.changed) < time.Minute {
 		return false
 	}
-	if l.delivered {
-		return w.gateway == small && (!w.hasCapableChecker(l) || w.cheats())
-	}
-	return l.provider == w.subject.Key.ID() && (w.subject.hasLeft || len(w.returns) > 0 || w.withholds != nothing)
+	withholds := l.provider == w.subject.Key.ID() && w.withholds != nothing && !l.delivered
+	return withholds || w.isKeptFromDelivering(l) || w.awaitsItsOnlyChecker(l)
 }

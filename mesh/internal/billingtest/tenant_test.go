@@ -62,7 +62,7 @@ func retry(ctx context.Context, command func() error) error {
 }
 
 func (w *world) startTenant() {
-	w.after(stepTime, w.lowerFloors)
+	w.after(stepTime, w.setAsks)
 	w.inBackground("run", func(ctx context.Context) error {
 		r, right := w.request(steps)
 		first, err := w.runJob(ctx, r, right)
@@ -84,6 +84,9 @@ func (w *world) startTenant() {
 func (w *world) request(steps int) (_ client.Request, right string) {
 	p, right := meshtest.Adder(steps, 1)
 	p.Pause, p.Serves, p.Pools, p.Durable = stepTime, w.kind == served, w.kind == pooled, w.kind == durable
+	if w.gateway == small || w.otherIsSmall {
+		p.Padding = tooLittleMemory
+	}
 	r := client.Request{
 		Module: p.Wasm(), MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Retries: 3, Verify: w.verify,
 		Expires: time.Minute, Limits: record.Limits{Wall: 40_000, Memory: 64 << 20, Output: 1 << 20},

@@ -87,12 +87,12 @@ const (
 	TooLarge  Cause = "too-large"  // no checker has the time or the memory
 	TraceFull Cause = "trace-full" // the task's external events have exceeded trace.Max
 	NoData    Cause = "no-data"    // the job's data was erased, has expired or cannot be read
+	Undecided Cause = "undecided"  // one checker contradicts the provider, without a proof
 )
 
 // These causes arise only below record.LevelDelivery, where a check does not wait.
 const (
 	Overloaded Cause = "overloaded"  // other checks have occupied the gateway
-	Undecided  Cause = "undecided"   // one checker contradicts the provider, without a proof
 	NoEvidence Cause = "no-evidence" // the provider has not supplied it
 )
 

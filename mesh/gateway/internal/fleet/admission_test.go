@@ -121,16 +121,15 @@ func TestSuspendedProviderWinsNothingUntilItIsReinstated(t *testing.T) {
 	})
 }
 
-func TestCheckerIsUnrelatedAndNoMoreExpensive(t *testing.T) {
+func TestCheckerHasAnotherOwnerAndAnyPrice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		accused, sibling, stranger := f.provider(100_000), f.provider(100_000), f.provider(200_000)
-		f.provider(300_000)
+		accused, sibling, stranger := f.provider(100_000), f.provider(100_000), f.provider(100*record.Credit)
 		f.own(record.NodeID{1}, accused)
 		f.own(record.NodeID{1}, sibling)
-		got := f.Checkers(f.oneTask().Job, record.Lease{Bid: envtest.Sign(t, accused.Key, record.Bid{}), Rate: 200_000})
-		if len(got) != 1 || got[0].Key != stranger.PublicKey() {
-			t.Errorf("got %d checkers, want only the affordable stranger", len(got))
+		got := f.Checkers(f.oneTask().Job, accused.ID())
+		if len(got) != 1 || got[0].Key != stranger.PublicKey() || !got[0].IsFree {
+			t.Errorf("got %+v, want only the stranger", got)
 		}
 	})
 }

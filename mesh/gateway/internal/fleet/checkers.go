@@ -1,32 +1,74 @@
 package fleet
 
 import (
+	"cmp"
+	"slices"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
 )
 
-// A Checker is a provider that can recompute a task.
+// This file holds the only rule on which providers can check a job. The quote and admission apply it through Coverage,
+// and the verifier through Checkers.
+
+// A Checker is a provider's device, or a group of its devices, that can recompute a task.
 type Checker struct {
 	Key     record.PublicKey
 	Devices record.DeviceSet
+	Rate    record.Amount // its ask for an hour of reference-GPU work
+	IsFree  bool          // it could start now
+	IsIdle  bool          // it is free, and has no other work
+
+	vram  uint64
+	party record.NodeID
 }
 
-// Checkers lists the free, exact providers that could have won a job's lease at its rate. It leaves out this node, the
-// lease's provider and the other nodes of that provider's owner.
-func (f *Service) Checkers(job record.Signed[record.Job], lease record.Lease) (list []Checker) {
-	task, accused := market.Task{Terms: job.Value, Tenant: job.By(), Requires: record.FeatureExact}, lease.Bid.By()
-	task.Tiered = f.Tiered()
+// IsIndependentOf reports whether the answers of two checkers count as two.
+func (c Checker) IsIndependentOf(other Checker) bool { return c.party != other.party }
+
+// Checkers lists the devices that can check a provider's task of a job, now or once they are free.
+func (f *Service) Checkers(job record.Signed[record.Job], provider record.NodeID) []Checker {
+	task := market.Task{Terms: job.Value, Tenant: job.By(), Tiered: f.Tiered()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, o := range f.book.OffersFor(f.env.Now(), task) {
-		advert, offered := f.offers[o.Node]
-		owner := f.owners.Of(o.Node)
-		related := o.Node == accused || owner != (record.NodeID{}) && owner == f.owners.Of(accused)
-		if offered && len(o.Why) == 0 && o.Rate <= lease.Rate && o.Node != f.env.ID && !related {
-			list = append(list, Checker{advert.key, o.Devices})
+	accused := Checker{party: f.partyLocked(provider)}
+	return slices.DeleteFunc(f.checkersLocked(task), func(c Checker) bool { return !c.IsIndependentOf(accused) })
+}
+
+// checkersLocked lists the devices that can check a task of any provider of which they are independent. They are exact,
+// and their nodes are not suspended.
+func (f *Service) checkersLocked(t market.Task) (list []Checker) {
+	now := f.env.Now()
+	t.Requires = record.FeatureExact
+	t.Terms.Expires = now + record.DeliveryPeriod
+	for _, o := range f.book.OffersFor(now, t) {
+		advert, isOffered := f.offers[o.Node]
+		why := slices.DeleteFunc(o.Why, concernsOnlyPlacement)
+		if isOffered && !slices.ContainsFunc(why, market.Reason.IsLasting) && !f.book.Suspended(now, o.Node) {
+			c := f.book.DeviceCandidate(now, o.Node, o.Index)
+			list = append(list, Checker{
+				Key: advert.key, Devices: o.Devices, Rate: o.Rate, IsFree: len(why) == 0,
+				IsIdle: len(why) == 0 && c.Busy == 0 && c.Advert.Free == c.Advert.Slots,
+				vram:   o.Device.VRAM, party: f.partyLocked(o.Node),
+			})
 		}
 	}
 	return list
+}
+
+// concernsOnlyPlacement reports whether a reason against running a task is none against checking it. The filters that
+// say who may see the job's data also bind a checker.
+func concernsOnlyPlacement(r market.Reason) bool {
+	return r == market.TooExpensive || r == market.WrongModel || r == market.TooFar || r == market.Unreliable
+}
+
+// partyLocked returns whose word a node's answer is. That is its owner's, except in a team, which looks for faulty
+// devices and not for cheats.
+func (f *Service) partyLocked(node record.NodeID) record.NodeID {
+	if f.env.IsTeam() {
+		return node
+	}
+	return cmp.Or(f.owners.Of(node), node)
 }
 
 // Suspend gives a provider no tasks until the given time.

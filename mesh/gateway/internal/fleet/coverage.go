@@ -10,20 +10,24 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Coverage says how many of the providers that could get a job have another provider that could check them.
+// A Coverage says which of the providers that could get a job have another provider that could check them.
 type Coverage struct {
-	Providers, Covered int
-	// LargestVRAM is the memory in bytes of the largest device of those providers.
-	LargestVRAM uint64
+	Providers []Cover
 	// Final is false while a gateway that has just started may not know all providers.
 	Final bool
 }
 
-// An ownedNode is a provider with its owner, which is the node itself if it has none.
-type ownedNode struct{ node, owner record.NodeID }
+// A Cover describes one provider of a Coverage. The sizes are in bytes.
+type Cover struct {
+	Node record.NodeID
+	// VRAM is the memory of the provider's largest device.
+	VRAM uint64
+	// CheckerVRAM is the memory of the largest device that could check the provider, or zero if there is none.
+	CheckerVRAM uint64
+}
 
-// Coverage counts the providers that fit a job, busy or not. It selects checkers as Checkers does, among the nodes for
-// which mayCheck holds.
+// Coverage finds the checkers of the providers that fit a job, busy or not. A checker counts only if mayCheck holds
+// for its node.
 func (f *Service) Coverage(
 	ctx context.Context, q wire.PreflightRequest, mayCheck func(record.NodeID) bool,
 ) (c Coverage, _ error) {
@@ -31,61 +35,54 @@ func (f *Service) Coverage(
 	if err != nil {
 		return c, err
 	}
-	checking := market.Task{Terms: task.Terms, Tiered: task.Tiered, Requires: record.FeatureExact}
-	providers, final := f.fitting(task)
-	candidates, _ := f.fitting(checking)
-	candidates = slices.DeleteFunc(candidates, func(n ownedNode) bool { return n.node == f.env.ID || !mayCheck(n.node) })
-	owners := f.ownersWithRoom(ctx, candidates, q)
-	c = Coverage{Providers: len(providers), LargestVRAM: f.largestVRAM(task, providers), Final: final}
-	for _, p := range providers {
-		if slices.ContainsFunc(owners, func(owner record.NodeID) bool { return owner != p.owner }) {
-			c.Covered++
+	f.mu.Lock()
+	providers, final := f.providersLocked(task)
+	checkers := f.checkersLocked(task)
+	f.mu.Unlock()
+	checkers = slices.DeleteFunc(checkers, func(x Checker) bool { return !mayCheck(x.Key.ID()) })
+	checkers = f.largestWithRoom(ctx, checkers, q)
+	c.Final = final
+	for id, p := range providers {
+		cover := Cover{Node: id, VRAM: p.vram}
+		if i := slices.IndexFunc(checkers, p.IsIndependentOf); i >= 0 {
+			cover.CheckerVRAM = checkers[i].vram
 		}
+		c.Providers = append(c.Providers, cover)
 	}
 	return c, nil
 }
 
-// fitting returns the providers that could run a task now or later. See market.Prospect for the second result.
-func (f *Service) fitting(t market.Task) (list []ownedNode, final bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	p := f.book.ProspectFor(f.env.Now(), t)
-	for _, id := range p.Nodes {
-		list = append(list, ownedNode{id, cmp.Or(f.owners.Of(id), id)})
+// providersLocked returns the party and the largest memory of each provider that could run a task now or later. See
+// market.Prospect for the second result.
+func (f *Service) providersLocked(t market.Task) (_ map[record.NodeID]Checker, final bool) {
+	prospect := f.book.ProspectFor(f.env.Now(), t)
+	all := map[record.NodeID]Checker{}
+	for _, id := range prospect.Nodes {
+		all[id] = Checker{party: f.partyLocked(id)}
 	}
-	return list, p.Final
-}
-
-func (f *Service) largestVRAM(t market.Task, among []ownedNode) (bytes uint64) {
-	listed := map[record.NodeID]bool{}
-	for _, n := range among {
-		listed[n.node] = true
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	for _, o := range f.book.OffersFor(f.env.Now(), t) {
-		if listed[o.Node] {
-			bytes = max(bytes, o.Device.VRAM)
+		if p, fits := all[o.Node]; fits {
+			p.vram = max(p.vram, o.Device.VRAM)
+			all[o.Node] = p
 		}
 	}
-	return bytes
+	return all, prospect.Final
 }
 
-// ownersWithRoom returns up to two owners of nodes whose limits allow a job's memory and inputs. Two are enough for
-// every provider to have a checker.
-func (f *Service) ownersWithRoom(
-	ctx context.Context, nodes []ownedNode, q wire.PreflightRequest,
-) (owners []record.NodeID) {
+// largestWithRoom returns the two largest independent checkers whose limits allow a job's memory and inputs, the
+// larger first. One of them is the best checker of any provider.
+func (f *Service) largestWithRoom(ctx context.Context, all []Checker, q wire.PreflightRequest) (two []Checker) {
 	limits := q.Quote.Terms.Limits
-	for i, n := range nodes {
-		if len(owners) == 2 || slices.Contains(owners, n.owner) {
+	slices.SortStableFunc(all, func(a, b Checker) int { return cmp.Compare(b.vram, a.vram) })
+	for i, c := range all {
+		if len(two) == 2 || len(two) == 1 && !c.IsIndependentOf(two[0]) {
 			continue
 		}
-		one := []record.NodeID{n.node}
+		one := []record.NodeID{c.Key.ID()}
 		if i >= maxMemoryQueries ||
 			f.quotes.checkTaskMemory(ctx, one, limits.Memory) == nil && f.quotes.checkLimits(ctx, one, limits, q.Blobs) == nil {
-			owners = append(owners, n.owner)
+			two = append(two, c)
 		}
 	}
-	return owners
+	return two
 }

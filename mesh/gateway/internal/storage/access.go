@@ -188,9 +188,9 @@ func (s *Service) Grant(who record.NodeID, until record.Millis, blobs ...record.
 	s.access.grant(who, until, blobs...)
 }
 
-// AllowUploads lets a party upload blobs within its quota until the given time, even if it has no credits.
+// AllowUploads gives a checker a provider's quota until the given time, even if it has no credits and has had no lease.
 func (s *Service) AllowUploads(who record.NodeID, until record.Millis) {
-	s.access.allowUploads(who, until)
+	s.access.allowOutputs(who, until)
 }
 
 // AllowOutputs lets a provider upload outputs for the maximum duration of one of the job's leases.

@@ -2,15 +2,17 @@ package verifier
 
 import "idlemesh/ledger/record"
 
-// MayCheck reports whether a provider has passed its probation and is trusted to check others.
+// MayCheck reports whether a provider is trusted to check others, which it is until it gives a wrong answer.
 func (v *Service) MayCheck(provider record.NodeID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.mayCheckLocked(provider)
+	return v.distrusted[provider] <= v.env.Now()
 }
 
-func (v *Service) mayCheckLocked(provider record.NodeID) bool {
-	return v.passedLocked(provider) >= record.ProbationChecks && v.distrusted[provider] <= v.env.Now()
+func (v *Service) isOnProbation(provider record.NodeID) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.passedLocked(provider) < record.ProbationChecks
 }
 
 // passedLocked returns the checks that a provider has passed since its last wrong result. A team has no probation, so

@@ -44,6 +44,7 @@ func (v *Service) findFault(
 	f, err := check.Locate(ctx, calls, v.prober(c, bid.Key, bid.Value.Devices(), min(took, time.Hour)), reference)
 	if err != nil {
 		c.verdict.Why += "; bisection: " + err.Error()
+		c.bisectionWaits = wire.Is(err, wire.Unavailable)
 	}
 	if f.Call != nil && (f.Call.By() != c.Receipt.By() || f.Call.Value.Lease != c.entry.Lease) {
 		f.Call = nil

@@ -30,19 +30,23 @@ type checkCase struct {
 	isLoaded       bool
 	isLong         bool                   // the gateway has not finished the task within briefCheck
 	needsChecker   bool                   // the gateway has failed to recompute the task in an earlier round
+	triedWhole     bool                   // the gateway has run the task at length without its provider's states
 	exceedsGateway bool                   // a run of another lease's work has timed out on the gateway's CPU
+	tooSmall       map[device]bool        // checkers that have lacked the memory or the time
 	offered        map[uint64]record.Blob // states that the provider has reproduced, by step
 	parts          []check.Part           // the drawn intervals, once their states are here
 	retryState
+	prospects
 }
 
 // runCheck decides a check and writes the verdict to the ledger.
 func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 	r := p.Receipt.Value
-	c := &checkCase{pendingCase: p, offered: map[uint64]record.Blob{}, entry: record.Check{
+	c := &checkCase{pendingCase: p, entry: record.Check{
 		Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
 		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce, Order: p.order,
 	}}
+	c.offered, c.tooSmall = map[uint64]record.Blob{}, map[device]bool{}
 	defer v.jobs.SetDisputed(r.Job, r.Lease, false)
 	defer v.providers.SetOwing(c.entry.Provider, r.Lease, false)
 	if !v.examineUntilDecided(ctx, c) {
@@ -125,6 +129,8 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 			c.referee = v.seekProof(ctx, c)
 		case stepRecomputeFromSnapshot:
 			c.fromSnapshot = v.recomputeFromSnapshot(ctx, c)
+		case stepAskProvider:
+			c.repeated = v.askProvider(ctx, c)
 		case stepNone:
 			if d.Result.Accepts() && c.messages != nil && !c.isLegacy {
 				d.Verdict = v.checkLostRanks(ctx, c, d.Verdict)
@@ -139,6 +145,9 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 // enforce copies a verdict into the case's entry, and acts on the providers that it concerns.
 func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
 	c.verdict, c.entry.Checker, c.entry.Parts = d.Verdict, d.pay, d.parts
+	if d.pay == v.env.ID { // A gateway gets only the fees, whichever of its devices has done the work.
+		c.entry.Checker = record.NodeID{}
+	}
 	if d.distrust != (record.NodeID{}) {
 		v.distrust(c, d.distrust)
 	}
@@ -156,12 +165,14 @@ func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
 // blameSnapshot records a finding against the lease that began a task and saved a wrong state.
 func (v *Service) blameSnapshot(ctx context.Context, c *checkCase, result record.CheckResult) {
 	var provider record.NodeID
-	q := wire.QueryRequest{Lease: c.origin.Lease, Kind: record.TypeLease, Limit: 1}
+	q := wire.QueryRequest{Lease: c.origin.Lease}
 	for e, err := range v.env.Ledger.Query(ctx, q) {
-		if err != nil {
+		if err != nil || e.Check != nil { // A lease has only one verdict.
 			return
 		}
-		provider = e.Lease.Value.Bid.By()
+		if e.Lease != nil {
+			provider = e.Lease.Value.Bid.By()
+		}
 	}
 	v.writeCheck(ctx, record.Check{Job: c.entry.Job, Lease: c.origin.Lease, Provider: provider, Result: result})
 }

@@ -28,70 +28,115 @@ const (
 // askChecker has a provider that has not yet given an opinion recompute a task. The checker is not told an exact claim,
 // so every such case tests the checker too.
 func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
-	terms := c.Job.Value
-	// A tolerant trace holds the results, so a checker could confirm it without doing the work.
-	ownCheck := c.tolerant && (!c.large && !c.needsChecker || terms.Check == record.CheckAll)
-	if ownCheck || errors.Is(c.errCollect, errUndelivered) {
+	if c.isOwnCheck() && (!c.needsChecker || c.Job.Value.Check == record.CheckAll) || c.awaitsStates(v.env.Now()) {
 		return opinion{}
 	}
-	checker, ok := v.hireChecker(ctx, c)
-	if !ok {
-		return opinion{}
-	}
-	begin := time.Now()
-	var r *recomputation
-	if c.large && c.usesParts() {
-		r = runParts(ctx, c.parts, v.on(c, checker))
-	}
-	if r == nil || wire.Is(r.err, wire.Invalid) { // A checker of an older release runs only whole tasks.
-		r = runPart(ctx, c.wholeTask(), v.on(c, checker))
-	}
-	if r.err != nil || r.verdict.Result == record.CheckSkipped {
+	for _, checker := range v.hireCheckers(ctx, c) {
+		begin := time.Now()
+		var r *recomputation
+		if c.large && c.usesParts() {
+			r = runParts(ctx, c.parts, v.on(c, checker))
+		}
+		if r == nil || wire.Is(r.err, wire.Invalid) { // A checker of an older release runs only whole tasks.
+			r = runPart(ctx, c.wholeTask(), v.collectDuring(c, v.on(c, checker), false))
+		}
+		if r.err == nil && r.verdict.Result != record.CheckSkipped {
+			return opinion{
+				Checker: checker, node: checker.Key.ID(), got: r.got, took: time.Since(begin),
+				confirms: r.verdict.Result.Accepts(), parts: r.parts, spansLeases: r.spansLeases, part: r.part,
+			}
+		}
 		v.noteIncapable(c, checker, r.err)
-		return opinion{}
+		if !c.needsChecker || ctx.Err() != nil { // The gateway's CPU comes before a second try.
+			break
+		}
 	}
-	return opinion{
-		Checker: checker, node: checker.Key.ID(), got: r.got, took: time.Since(begin),
-		confirms: r.verdict.Result.Accepts(), parts: r.parts, spansLeases: r.spansLeases,
-	}
+	return opinion{}
+}
+
+// isOwnCheck reports whether the gateway prefers its CPU to a checker. A tolerant trace holds the results, so a checker
+// could confirm it without doing the work.
+func (c *checkCase) isOwnCheck() bool {
+	return c.tolerant && (!c.large || c.Job.Value.Check == record.CheckAll)
 }
 
 // noteIncapable keeps a checker that has failed from being asked in every round, unless it was only busy or away.
 func (v *Service) noteIncapable(c *checkCase, checker fleet.Checker, why error) {
 	v.env.Log.Debug("checker", "node", checker.Key.ID().Short(), "err", why)
 	if !wire.Is(why, wire.Unavailable) {
-		c.incapable = append(c.incapable, checker.Key.ID())
+		c.incapable = append(c.incapable, deviceOf(checker))
+	}
+	if errors.Is(why, errTooLarge) || errors.Is(why, context.DeadlineExceeded) {
+		c.tooSmall[deviceOf(checker)] = true
 	}
 }
 
-// hireChecker returns a provider that may recompute a case's task, and would be paid for it. What the gateway has
-// failed to recompute goes to a provider however small its bill is.
-func (v *Service) hireChecker(ctx context.Context, c *checkCase) (_ fleet.Checker, ok bool) {
+// A device identifies a checker, which may be one of several on its node.
+type device struct {
+	node record.NodeID
+	set  record.DeviceSet
+}
+
+func deviceOf(c fleet.Checker) device { return device{c.Key.ID(), c.Devices} }
+
+// untriedCheckers lists the devices, free or not, that can check a case's task and have neither answered nor failed.
+func (v *Service) untriedCheckers(c *checkCase) []fleet.Checker {
 	terms := c.Job.Value
 	// A checker comes from the open market, and gets a copy of the job's data.
-	private := terms.NoRetention || c.run.Body.Overflow < 0
-	if private || c.Receipt.Value.Usage.Work < delegatedWork && !c.needsChecker {
-		return fleet.Checker{}, false
+	if terms.NoRetention || c.run.Body.Overflow < 0 || c.tolerant && terms.Check == record.CheckAll {
+		return nil
 	}
-	checker, ok := v.chooseChecker(c)
-	return checker, ok && (terms.Check == record.CheckAll || c.order != nil || c.needsChecker || v.canHire(ctx, c))
+	return slices.DeleteFunc(v.providers.Checkers(c.Job, c.entry.Provider), func(x fleet.Checker) bool {
+		hasSpoken := func(o opinion) bool { return o.answered() && !x.IsIndependentOf(o.Checker) }
+		return !v.MayCheck(x.Key.ID()) || slices.Contains(c.incapable, deviceOf(x)) ||
+			slices.ContainsFunc(c.opinions, hasSpoken)
+	})
 }
 
-// chooseChecker picks at random one of the providers that can check a task. It must have passed its own probation, and
-// must not be distrusted.
-func (v *Service) chooseChecker(c *checkCase) (fleet.Checker, bool) {
-	list := v.providers.Checkers(c.Job, c.Lease.Value)
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	list = slices.DeleteFunc(list, func(x fleet.Checker) bool {
-		id := x.Key.ID()
-		return !v.mayCheckLocked(id) || slices.Contains(c.incapable, id) ||
-			slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.node == id })
-	})
-	if len(list) == 0 {
-		return fleet.Checker{}, false
+// A preference orders the checkers of a task. The lowest goes first.
+type preference int
+
+const (
+	withinRate preference = iota // the checker asks no more than the lease has paid
+	aboveRate
+	lastResort // the checker is on probation, or is the gateway's own node
+)
+
+func (v *Service) preferenceOf(c *checkCase, x fleet.Checker) preference {
+	switch id := x.Key.ID(); {
+	case id == v.env.ID || v.isOnProbation(id):
+		return lastResort
+	case x.Rate > c.Lease.Value.Rate:
+		return aboveRate
 	}
-	return list[rand.N(len(list))], true
+	return withinRate
+}
+
+// hireCheckers returns the free devices that are worth asking, the preferred first and otherwise in random order. What
+// the gateway has failed to recompute goes to any of them, whatever the bill, the rate and the funds.
+func (v *Service) hireCheckers(ctx context.Context, c *checkCase) (list []fleet.Checker) {
+	worst := withinRate
+	switch {
+	case c.needsChecker:
+		worst = lastResort
+	case c.large:
+		worst = aboveRate
+	case c.Receipt.Value.Usage.Work < delegatedWork:
+		return nil
+	}
+	var byPreference [lastResort + 1][]fleet.Checker
+	untried := v.untriedCheckers(c)
+	for _, i := range rand.Perm(len(untried)) {
+		if x := untried[i]; x.IsFree {
+			p := v.preferenceOf(c, x)
+			byPreference[p] = append(byPreference[p], x)
+		}
+	}
+	list = slices.Concat(byPreference[:worst+1]...)
+	if len(list) == 0 || c.Job.Value.Check == record.CheckAll || c.order != nil || c.needsChecker || v.canHire(ctx, c) {
+		return list
+	}
+	return nil
 }
 
 // canHire reports whether the ledger would pay a provider for a check that the tenant does not pay for.
@@ -107,11 +152,8 @@ func (v *Service) canHire(ctx context.Context, c *checkCase) bool {
 	if err != nil {
 		return false
 	}
-	v.mu.Lock()
-	onProbation := v.passedLocked(provider) < record.ProbationChecks
-	v.mu.Unlock()
 	// A newcomer would pay for every check, so the gateway spares it those that its own CPU can do.
-	mayCharge := !c.recheck && (!onProbation || c.large)
+	mayCharge := !c.recheck && (!v.isOnProbation(provider) || c.large)
 	return funds[0].CanHire(v.env.Params(), c.Paid, mayCharge)
 }
 

@@ -42,7 +42,9 @@ func (v *Service) collect(ctx context.Context, c *checkCase) error {
 	c.collected = true
 	c.parts, c.errCollect = nil, nil
 	var drawn []check.Interval
-	if c.committed && !c.hasOpinionOnWhole() {
+	// An objection does not waive the states, or a provider that withholds them would be paid for the tie.
+	isConfirmed := slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.confirms && o.parts == 0 })
+	if c.committed && !isConfirmed {
 		drawn, c.errCollect = v.drawIntervals(c)
 	}
 	if c.errCollect == nil {

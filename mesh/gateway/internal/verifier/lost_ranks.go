@@ -18,6 +18,7 @@ func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Ve
 	lost, err := v.lostLeases(ctx, c.entry.Job)
 	switch {
 	case err != nil:
+		c.metObstacle = true
 		return skip(check.TooLarge, err.Error()).Verdict
 	case len(lost) > 0 && c.tolerant:
 		return uncheckable("the messages of a lost rank cannot be compared, because they are not exact")

@@ -59,15 +59,22 @@ func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputatio
 		}
 		c.isLong = true
 	}
-	if err := v.collect(ctx, c); errors.Is(err, errUndelivered) || errors.Is(err, errWrongState) {
-		return &recomputation{err: err}
+	errStates := v.collect(ctx, c)
+	lacksStates := c.lacksStates()
+	if errors.Is(errStates, errWrongState) || c.awaitsStates(v.env.Now()) || lacksStates && c.triedWhole {
+		return &recomputation{err: errStates}
 	}
 	release, err := v.awaitLongSlot(ctx, c)
 	if err != nil {
 		return &recomputation{err: err}
 	}
 	defer release()
-	return v.recomputeAtLength(ctx, c)
+	own := v.recomputeAtLength(ctx, c)
+	if lacksStates && own.err != nil {
+		c.triedWhole = true
+		own.err = errStates
+	}
+	return own
 }
 
 // recomputeAtLength examines a case's parts, or else its whole task. The caller holds the long slot.

@@ -50,6 +50,9 @@ func (v *Service) on(c *checkCase, checker fleet.Checker) executor {
 	}
 }
 
+// errTooLarge means that a recomputation has run out of memory.
+var errTooLarge = errors.New("the task is too large")
+
 // runPart runs and judges one part.
 func runPart(ctx context.Context, p check.Part, run executor) *recomputation {
 	got, err := run(ctx, p.Task)
@@ -58,9 +61,10 @@ func runPart(ctx context.Context, p check.Part, run executor) *recomputation {
 	}
 	verdict := p.Judge(got)
 	if verdict.Cause == check.TooLarge {
-		return &recomputation{err: errors.New(verdict.Why)}
+		return &recomputation{err: fmt.Errorf("%w: %s", errTooLarge, verdict.Why)}
 	}
-	return &recomputation{verdict: verdict, got: got, spansLeases: got.Trace.Stepped && p.Task.Resume.Size == 0}
+	spansLeases := got.Trace.Stepped && p.Task.Resume.Size == 0
+	return &recomputation{verdict: verdict, got: got, spansLeases: spansLeases, part: p}
 }
 
 // runParts returns the first part that rejects the claim. It goes on after a part that cannot be run, so that such a
@@ -92,7 +96,11 @@ func (c *checkCase) wholeTask() check.Part {
 // recompute runs a case's whole task on the gateway's CPU, for up to the given time.
 func (v *Service) recompute(ctx context.Context, c *checkCase, limit time.Duration) *recomputation {
 	begin := time.Now()
-	own := runPart(ctx, c.wholeTask(), v.here(c, limit))
+	run := v.here(c, limit)
+	if limit > briefCheck {
+		run = v.collectDuring(c, run, true)
+	}
+	own := runPart(ctx, c.wholeTask(), run)
 	c.calls, c.took = own.got.Trace.Calls, time.Since(begin)
 	return own
 }
@@ -129,30 +137,44 @@ func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *reco
 	return again
 }
 
+// askProvider has a lease's provider repeat the part in which its only checker has found a difference. A provider that
+// cannot arrive at its own result has refuted it.
+func (v *Service) askProvider(ctx context.Context, c *checkCase) *recomputation {
+	if c.isLegacy {
+		return &recomputation{}
+	}
+	part := c.opinions[0].part
+	if c.fromSnapshot.refutes() {
+		part = c.fromSnapshot.part
+	}
+	bid := c.Lease.Value.Bid
+	r := runPart(ctx, part, v.on(c, fleet.Checker{Key: bid.Key, Devices: bid.Value.Devices()}))
+	c.metObstacle = c.metObstacle || wire.Is(r.err, wire.Unavailable)
+	return r
+}
+
 // runAnywhere runs a further part of a case on one of its checkers, on a new one, or else on the gateway's CPU.
 func (v *Service) runAnywhere(ctx context.Context, c *checkCase, part check.Part) *recomputation {
 	var checkers []fleet.Checker
 	for _, o := range c.opinions {
-		if o.answered() && v.MayCheck(o.node) && !slices.Contains(c.incapable, o.node) {
+		if o.answered() && v.MayCheck(o.node) && !slices.Contains(c.incapable, deviceOf(o.Checker)) {
 			checkers = append(checkers, o.Checker)
 		}
 	}
-	if another, ok := v.hireChecker(ctx, c); ok {
-		checkers = append(checkers, another)
-	}
-	for _, checker := range checkers {
+	for _, checker := range append(checkers, v.hireCheckers(ctx, c)...) {
 		r := runPart(ctx, part, v.on(c, checker))
 		if r.err == nil {
 			return r
 		}
 		v.noteIncapable(c, checker, r.err)
+		c.metObstacle = c.metObstacle || wire.Is(r.err, wire.Unavailable)
 	}
 	return v.runHere(ctx, c, part)
 }
 
 // runHere runs a further part of a case on the gateway's CPU. After one has timed out there, no other is tried.
 func (v *Service) runHere(ctx context.Context, c *checkCase, part check.Part) *recomputation {
-	if c.exceedsGateway || slices.Contains(c.incapable, v.env.ID) {
+	if c.exceedsGateway || c.failedHere {
 		return &recomputation{err: errors.New("no checker could repeat the work of another lease")}
 	}
 	r := runPart(ctx, part, v.here(c, briefCheck))
@@ -165,7 +187,7 @@ func (v *Service) runHere(ctx context.Context, c *checkCase, part check.Part) *r
 		}
 	}
 	if r.err != nil {
-		c.incapable = append(c.incapable, v.env.ID)
+		c.failedHere = true
 		c.needsChecker = true
 		c.exceedsGateway = r.timedOut
 	}

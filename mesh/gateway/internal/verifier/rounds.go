@@ -1,7 +1,6 @@
 package verifier
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,8 +13,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A drawn lease is examined in rounds, until one reaches a verdict or the lease's deadline has passed. A failure in a
-// round therefore never moves money, and its cause does not matter.
+// A drawn lease is examined in rounds, until one reaches a verdict, no machine is left that could (prospects.go), or
+// the lease's deadline has passed. A failure in one round therefore never moves money.
 
 // retryState holds what a case has tried.
 type retryState struct {
@@ -23,10 +22,12 @@ type retryState struct {
 	errCollect error // the result of that call
 
 	// Attempts that may take long are repeated only at retryAt, with a pause that grows up to a day.
-	retryAt    record.Millis
-	retryPause record.Millis
-	incapable  []record.NodeID // checkers that have failed since the last retry
-	lacksRoom  bool            // a state has not fitted on the gateway's disk since the last retry
+	retryAt        record.Millis
+	retryPause     record.Millis
+	incapable      []device // checkers that have failed since the last retry
+	failedHere     bool     // so has a run of another lease's work on the gateway's CPU
+	bisectionWaits bool     // a bisection has met a busy or absent machine since the last retry
+	lacksRoom      bool     // a state has not fitted on the gateway's disk since the last retry
 }
 
 // examineUntilDecided sets a case's verdict. It reports false if the gateway stops or the case is withdrawn first.
@@ -67,14 +68,18 @@ func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 // beginRound forgets the failures of earlier rounds, and keeps their answers.
 func (c *checkCase) beginRound(now record.Millis) {
 	c.verdict, c.collected, c.errCollect = check.Verdict{}, false, nil
+	c.metObstacle, c.isRetry = false, now >= c.retryAt
+	if c.repeated != nil && c.repeated.err != nil && (c.isRetry || wire.Is(c.repeated.err, wire.Unavailable)) {
+		c.repeated = nil
+	}
 	c.opinions = slices.DeleteFunc(c.opinions, func(o opinion) bool { return !o.answered() })
-	if c.own != nil && c.own.err != nil && !errors.Is(c.own.err, errUndelivered) {
+	if c.own != nil && c.own.err != nil && (!errors.Is(c.own.err, errUndelivered) || now >= c.statesExpectedBy()) {
 		c.needsChecker = true
 	}
 	if c.own != nil && (errors.Is(c.own.err, errUndelivered) || errors.Is(c.own.err, errOverloaded)) {
 		c.own = nil
 	}
-	if now < c.retryAt {
+	if !c.isRetry {
 		return
 	}
 	pause := min(max(4*c.retryPause, record.Span(time.Second)), env.Day)
@@ -95,7 +100,10 @@ func (v *Service) endRound(ctx context.Context, c *checkCase) error {
 	case c.verdict.Cause == check.NoData || c.verdict.Cause == check.TraceFull: // No checker could do better.
 		return v.deliver(ctx, c, nil)
 	}
-	return cmp.Or(v.collect(ctx, c), errors.New(c.verdict.Why))
+	if err := v.collect(ctx, c); err != nil || v.isUncheckable(c) {
+		return err
+	}
+	return errors.New(c.verdict.Why)
 }
 
 // isOfAnotherGateway reports whether another of a job's gateways may have settled a case's lease.

@@ -26,6 +26,8 @@ type facts struct {
 	// The gateway's run from the lease's snapshot shows whether the snapshot or the lease was wrong.
 	fromSnapshot  *recomputation
 	wholeSnapshot bool // a single lease did all the work in that snapshot
+	// The provider's second run decides between its word and that of its only checker.
+	repeated *recomputation
 }
 
 // An opinion is a checker's answer. It is zero if no checker answered.
@@ -34,9 +36,10 @@ type opinion struct {
 	node        record.NodeID
 	got         wire.Recomputed
 	took        time.Duration
-	confirms    bool   // the answer agrees with the provider's claim
-	parts       uint32 // see record.Check.Parts
-	spansLeases bool   // see recomputation
+	confirms    bool       // the answer agrees with the provider's claim
+	parts       uint32     // see record.Check.Parts
+	spansLeases bool       // see recomputation
+	part        check.Part // see recomputation
 }
 
 func (o opinion) answered() bool { return o.node != record.NodeID{} }
@@ -50,20 +53,27 @@ type recomputation struct {
 	err         error
 	verdict     check.Verdict
 	got         wire.Recomputed
-	spansLeases bool   // the run includes the work in any snapshot from which the lease resumed
-	partial     bool   // only parts of the task were recomputed
-	parts       uint32 // see record.Check.Parts
-	timedOut    bool   // the error is that the run had too little time
+	spansLeases bool       // the run includes the work in any snapshot from which the lease resumed
+	partial     bool       // only parts of the task were recomputed
+	parts       uint32     // see record.Check.Parts
+	part        check.Part // the one that the verdict is about
+	timedOut    bool       // the error is that the run had too little time
 }
 
 // refutes reports whether a recomputation, which may be nil, has contradicted the claim.
 func (r *recomputation) refutes() bool { return r != nil && r.err == nil && r.verdict.Result.Refunds() }
 
-// isContradicted reports whether a recomputation has differed from the claim, and none has agreed with it.
+// isContradicted reports whether the gateway has refuted the claim, or two checkers have and nobody has agreed with it.
 func (f facts) isContradicted() bool {
+	objections := 0
+	for _, o := range f.opinions {
+		if o.answered() {
+			objections++
+		}
+	}
 	confirmed := slices.ContainsFunc(f.opinions, func(o opinion) bool { return o.confirms })
 	accepted := f.own != nil && f.own.verdict.Result.Accepts()
-	return f.own.refutes() || !confirmed && !accepted && slices.ContainsFunc(f.opinions, opinion.answered)
+	return f.own.refutes() || !confirmed && !accepted && objections > 1
 }
 
 // A proof is the outcome of a bisection between a provider and a checker.
@@ -84,6 +94,7 @@ const (
 	stepRecompute
 	stepReferee
 	stepRecomputeFromSnapshot
+	stepAskProvider
 )
 
 // A decision is either the next step of a check or its verdict.
@@ -187,7 +198,8 @@ func (f facts) outvoted() decision {
 }
 
 // byProof decides an exact task that the first checker contradicts. A wrong kernel call leads to a fine. Without one, a
-// second checker decides whether the tenant is refunded, and the gateway's CPU is the last resort.
+// second checker decides whether the tenant is refunded, or else the gateway's CPU, or else the provider's own second
+// run. One checker's word alone refunds nothing.
 func (f facts) byProof() decision {
 	first := f.opinions[0]
 	switch {
@@ -213,6 +225,13 @@ func (f facts) byProof() decision {
 	if d.next != stepNone || d.Result == record.CheckTainted && f.fromSnapshot.err == nil {
 		d.snapshotResult = 0
 		return d.assess(first, true)
+	}
+	switch {
+	case d.Result != record.CheckSuspect:
+	case f.repeated == nil:
+		return decision{next: stepAskProvider, disputed: true}
+	case f.repeated.refutes():
+		return verdict(record.CheckSuspect, "neither a checker nor the provider can repeat the result").assess(first, true)
 	}
 	return skip(check.Undecided, "a checker contradicts the provider, but has no proof, and no other checker agrees")
 }

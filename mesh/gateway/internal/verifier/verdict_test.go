@@ -90,13 +90,20 @@ func TestDecide(t *testing.T) {
 			want{next: stepAskChecker, disputed: true}},
 		"no proof and no checker": {
 			facts{opinions: then(opinion{}), large: true, referee: proofFailed, own: broken},
+			want{next: stepAskProvider, disputed: true}},
+		"the provider repeats its result": {
+			facts{opinions: then(opinion{}), large: true, referee: proofFailed, own: broken, repeated: ran(passed)},
 			want{result: skipped}},
+		"the provider cannot repeat it": {
+			facts{opinions: then(opinion{}), large: true, referee: proofFailed, own: broken, repeated: ran(failed)},
+			want{result: suspect, pay: first}},
 		"the only checker clears a resumed lease": {
 			facts{opinions: then(opinion{}), large: true, referee: proofFailed, resumed: true, retried: true,
 				own: broken, fromSnapshot: ran(passed), wholeSnapshot: true},
 			want{result: tainted, pay: first}},
 		"no proof and three answers": {
-			facts{opinions: then(contradicting(second, 2)), large: true, referee: proofFailed, own: broken},
+			facts{opinions: then(contradicting(second, 2)), large: true, referee: proofFailed, own: broken,
+				repeated: broken},
 			want{result: skipped}},
 		"no proof, and the second confirms": {
 			facts{opinions: then(confirming(second)), large: true, referee: proofFailed},
@@ -146,6 +153,7 @@ func TestDecide(t *testing.T) {
 }
 
 // Whatever the answers are, a check ends, takes no step twice, and fines no provider on the word of checkers alone.
+// One checker's word does not even refund it.
 func TestEveryCheckEndsWithASoundVerdict(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	flip := func() bool { return rng.IntN(2) == 0 }
@@ -176,11 +184,15 @@ func TestEveryCheckEndsWithASoundVerdict(t *testing.T) {
 				f.referee = []proof{proofFailed, proofFound}[rng.IntN(2)]
 			case stepRecomputeFromSnapshot:
 				f.fromSnapshot, f.wholeSnapshot = run(), flip()
+			case stepAskProvider:
+				f.repeated = run()
 			}
 		}
 		proven := f.referee == proofFound || f.own != nil && f.own.verdict.Result == record.CheckFailed
 		paysAWrongChecker := d.pay == d.distrust && d.pay != record.NodeID{}
-		if d.Result == 0 || d.Result == record.CheckFailed && !proven || paysAWrongChecker {
+		onOneWord := d.Result.Refunds() && !proven && !f.own.refutes() && !f.repeated.refutes() &&
+			(len(f.opinions) < 2 || !f.opinions[1].answered())
+		if onOneWord || d.Result == 0 || d.Result == record.CheckFailed && !proven || paysAWrongChecker {
 			t.Fatalf("verdict %+v from %+v", d, f)
 		}
 	}

@@ -3,7 +3,8 @@
 // There are two kinds of case. A check recomputes a task and compares the results, and an audit replays a task's
 // transcript and compares the bill. Both are selected by one rule (sample.go) and wait in one queue (queue.go). The
 // verdict of a check is a pure function of the answers gathered so far (verdict.go). A drawn lease first has its
-// evidence collected (evidence.go), and is then examined in rounds until its deadline (rounds.go).
+// evidence collected (evidence.go), and is then examined in rounds, for as long as some machine may yet decide it
+// (rounds.go).
 //
 // A Service is safe for concurrent use. It calls Jobs, Data and Providers without holding its lock, so a caller may
 // hold a job's lock.
@@ -81,7 +82,7 @@ type States interface {
 
 // Providers is what the service needs from the fleet.
 type Providers interface {
-	Checkers(job record.Signed[record.Job], lease record.Lease) []fleet.Checker
+	Checkers(job record.Signed[record.Job], provider record.NodeID) []fleet.Checker
 	Suspend(provider record.NodeID, until record.Millis)
 	Reinstate(provider record.NodeID)
 	SetOwing(provider record.NodeID, lease record.Ref, owing bool)
@@ -115,6 +116,7 @@ type Service struct {
 	auditor   record.PublicKey
 	long      chan struct{} // holds a token while a long recomputation is on the gateway's CPU
 	dossiers  *dossierTable // nil without a runner
+	started   record.Millis
 
 	savingPools sync.Mutex // orders the creation of pools and the writes of their files; taken before mu
 
@@ -144,7 +146,7 @@ func New(e *env.Env, c Config) *Service {
 	v := &Service{
 		env: e, jobs: c.Jobs, data: c.Data, states: c.States,
 		providers: c.Providers, runner: c.Runner, auditor: c.Auditor,
-		quota: c.Quota, long: make(chan struct{}, 1), queue: newQueue(),
+		quota: c.Quota, long: make(chan struct{}, 1), queue: newQueue(), started: e.Now(),
 		pools: map[record.Ref]*relayedPool{}, readers: map[messageReader]*relaylog.Log{},
 		lapses: map[record.NodeID]lapse{}, unchecked: map[string]uint64{},
 		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
@@ -219,10 +221,12 @@ func (v *Service) applyCheck(e follower.Entry) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.queue.remove(caseKey{kindCheck, c.Lease})
+	wasDelivered := v.delivered[c.Lease]
 	delete(v.delivered, c.Lease)
 	delete(v.settledHere, c.Lease)
 	switch {
-	case c.Result.Accepts() && !c.Recheck:
+	// A delivered task that nobody could check counts too, or probation would never end on a mesh without a checker.
+	case !c.Recheck && (c.Result.Accepts() || c.Result == record.CheckSkipped && wasDelivered):
 		v.passed[c.Provider] = v.passedLocked(c.Provider) + 1
 	case c.Result == record.CheckUnproven && c.Recheck: // A crash says nothing about the provider's other results.
 	case c.Result.Refunds():

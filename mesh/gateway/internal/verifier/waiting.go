@@ -77,6 +77,7 @@ func (v *Service) awaitLongSlot(ctx context.Context, c *checkCase) (release func
 	case err == nil && acquired:
 		return v.releaseLongSlot, nil
 	case err == nil:
+		c.metObstacle = true
 		return nil, errOverloaded
 	case acquired:
 		v.releaseLongSlot()

@@ -1,0 +1,65 @@
+package verifier
+
+import (
+	"cmp"
+	"errors"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/market"
+	"idlemesh/mesh/wire"
+)
+
+// A delivered lease's pay waits only while some machine may yet check it. This file finds that none can.
+
+// prospects holds what a case knows about its chances of a verdict.
+type prospects struct {
+	isRetry     bool // this round has repeated the attempts that had failed
+	metObstacle bool // this round has met one that will pass, such as a busy machine
+	// Since exhaustedAt, every machine that could decide the case has tried in vain. It is otherwise zero.
+	exhaustedAt record.Millis
+	idleSince   map[device]record.Millis // of the checkers that have been idle in each round since
+}
+
+// isUncheckable reports whether a delivered case, whose round has ended without a verdict, has no machine to wait for.
+// All of them must fail again a minute later, because a brief fault or shortage must not turn a check into a payment.
+func (v *Service) isUncheckable(c *checkCase) bool {
+	now := v.env.Now()
+	if v.hasProspect(c, now) {
+		c.exhaustedAt = 0
+		return false
+	}
+	if c.exhaustedAt == 0 {
+		c.exhaustedAt = now
+	}
+	confirmAt := c.exhaustedAt + record.Span(wire.EvidenceRetry)
+	if c.isRetry && now >= confirmAt {
+		return true
+	}
+	c.retryAt = min(c.retryAt, confirmAt)
+	return false
+}
+
+// hasProspect reports whether a later round may do better than the one that has just ended.
+func (v *Service) hasProspect(c *checkCase, now record.Millis) bool {
+	// The checkers that were known before a restart get as long to return as they would have had without it.
+	mayLackCheckers := c.Created < v.started && now < v.started+market.AdvertRetention
+	lackedStates := c.own != nil && errors.Is(c.own.err, errUndelivered)
+	isHeldUp := c.metObstacle || c.bisectionWaits || lackedStates
+	return v.awaitsChecker(c, now) || isHeldUp || mayLackCheckers || c.isContradicted()
+}
+
+// awaitsChecker reports whether some checker has yet to try a case. One that says it is idle, and still turns away
+// every request, is waited for no longer than one that has vanished.
+func (v *Service) awaitsChecker(c *checkCase, now record.Millis) (awaits bool) {
+	idleSince := map[device]record.Millis{}
+	for _, x := range v.untriedCheckers(c) {
+		d, since := deviceOf(x), now
+		if x.IsIdle {
+			since = cmp.Or(c.idleSince[d], now)
+			idleSince[d] = since
+		}
+		awaits = awaits || !c.tooSmall[d] && now < since+market.AdvertRetention
+	}
+	c.idleSince = idleSince
+	return awaits
+}
