@@ -38,7 +38,7 @@ func (t commands) printBill(m record.Mesh, o outcome, b billOptions) {
 		t.Hint("outputs", fmt.Sprintf("%d %s, %s · download with: meshctl job result %s --output-dir DIR",
 			n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
 	}
-	t.State(o.billLabel(), o.billText(b.exchange))
+	t.State(o.billLabel(), o.billText(b.exchange)+o.uncheckedText())
 	if text := o.stepsText(); text != "" {
 		t.State("steps", text)
 	}

@@ -21,6 +21,31 @@ func (t commands) printFindings(shard uint32, c ledgerview.TaskChecks) {
 	}
 }
 
+// uncheckedWarning returns what a tenant is told before it submits a job that may lack a checker.
+func uncheckedWarning(why string, isCertain bool) string {
+	if isCertain {
+		return "the results will not be checked: " + term.Clean(why)
+	}
+	return "the results may go unchecked: " + term.Clean(why)
+}
+
+// uncheckedText returns the end of a bill with results that no check could cover, or "".
+func (o outcome) uncheckedText() string {
+	n := 0
+	for _, x := range o.tasks {
+		if v := x.checks.Check; v != nil && (v.Result == ledgerview.Unchecked || v.Result == record.CheckSkipped.String()) {
+			n++
+		}
+	}
+	switch n {
+	case 0:
+		return ""
+	case len(o.tasks):
+		return " · unchecked"
+	}
+	return fmt.Sprintf(" · %d of %d results unchecked", n, len(o.tasks))
+}
+
 // checksText summarises how a job's results were checked.
 func (o outcome) checksText() string {
 	if len(o.tasks) == 1 && o.tasks[0].checks.PassedLeases > 0 {

@@ -61,9 +61,21 @@ func (t commands) printHealth(c *cli.Context, r meshhealth.Report) error {
 		if len(r.Unchecked) > 0 {
 			fmt.Fprintf(t.Out, "unchecked results: %s\n", term.Clean(countsText(r.Unchecked)))
 		}
+		if r.CheckLimit != nil {
+			fmt.Fprint(t.Out, checkLimitText(*r.CheckLimit))
+		}
 		fmt.Fprintln(t.Out)
 	}
 	return term.List(t.Terminal, c, r.Members, memberColumns())
+}
+
+// checkLimitText says which tasks a mesh cannot check, and what would change that.
+func checkLimitText(l wire.CheckLimitReply) string {
+	largest, checked := humanize.Sizes(l.Largest, l.Checked)
+	return fmt.Sprintf("cannot check: tasks that use more than %s of device memory, on %d of %d %s\n"+
+		"  to check them, add an exact device with %s (of another owner, except in a team), "+
+		"or give the gateway twice that in RAM\n",
+		checked, l.Uncovered, l.Providers, humanize.Plural(int(l.Providers), "provider"), largest)
 }
 
 func countsText(byName map[string]uint64) string {

@@ -227,6 +227,14 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 		scr.Close()
 		t.Notice(message.HubFailed, "warning", term.Clean(err.Error()))
 	}
+	var unchecked string
+	s.Unchecked = func(why string, isCertain bool) {
+		if text := uncheckedWarning(why, isCertain); text != unchecked { // A submission may be repeated.
+			unchecked = text
+			scr.Close()
+			t.State("warning", text)
+		}
+	}
 	s.Preflight = len(s.Inputs) > 0 // A module alone is not worth another round trip.
 	jobspec.Links(t.Terminal, s.Inputs)
 	a, err := localnode.SubmitWaiting(ctx, cl, s.Request, func(reason error, wait time.Duration) {
@@ -240,7 +248,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	scr.Close() // Otherwise the last frame of the progress bars would overwrite the next output.
 	s.NoteUnreadStdin(t.Terminal)
 	if c.Bool("detach") {
-		return term.Show(t.Terminal, c, admittedView{a.Job.JobID(), a.Job, a.Entry}, []term.Column[admittedView]{
+		return term.Show(t.Terminal, c, admittedView{a.Job.JobID(), a.Job, a.Entry, unchecked}, []term.Column[admittedView]{
 			{Head: "job", Cell: func(v admittedView) string { return v.Job }},
 			{Head: "ref", Cell: func(v admittedView) string { return v.Ref.String() }, Wide: true},
 			{Head: "entry", Cell: func(v admittedView) string { return fmt.Sprint(v.Entry) }, Wide: true},
@@ -293,6 +301,8 @@ type admittedView struct {
 	Job   string     `json:"job"`
 	Ref   record.Ref `json:"ref"`
 	Entry uint64     `json:"entry"`
+	// ChecksWarning says why the job's results are not checked, or may not be.
+	ChecksWarning string `json:"checks_warning,omitempty"`
 }
 
 // printHeader shows the mesh, module and inputs of a job, on a terminal only.

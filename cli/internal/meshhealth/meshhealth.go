@@ -34,6 +34,9 @@ type Report struct {
 	Members  []Member  `json:"members"`
 	// Unchecked counts the results that the gateways could not check since they started, by cause.
 	Unchecked map[string]uint64 `json:"unchecked"`
+	// CheckLimit says which tasks the mesh cannot check, according to the gateway that can check the least. It is nil if
+	// every task has a checker.
+	CheckLimit *wire.CheckLimitReply `json:"check_limit,omitempty"`
 }
 
 // A Finding is one reason why a mesh is not healthy.
@@ -59,9 +62,10 @@ type Member struct {
 	// Health is nil for a release that does not report it.
 	Health *wire.HealthReply `json:"health,omitempty"`
 
-	notRun    []string // roles for which the mesh lists the node, but which it does not run
-	nonVoter  bool
-	unchecked map[string]uint64
+	notRun     []string // roles for which the mesh lists the node, but which it does not run
+	nonVoter   bool
+	unchecked  map[string]uint64
+	checkLimit wire.CheckLimitReply
 }
 
 const (
@@ -108,6 +112,9 @@ func Check(ctx context.Context, cl *client.Client) Report {
 		for cause, n := range x.unchecked {
 			r.Unchecked[cause] += n
 		}
+		if limit := x.checkLimit; limit.Uncovered > 0 && (r.CheckLimit == nil || limit.Checked < r.CheckLimit.Checked) {
+			r.CheckLimit = &limit
+		}
 	}
 	r.State, r.Findings = judge(members, errFresh == nil)
 	return r
@@ -134,6 +141,7 @@ func (m *Member) ask(ctx context.Context, cl *client.Client) {
 	}
 	if m.Gateway {
 		m.unchecked, _ = cl.UncheckedResults(ctx, m.ID) // An older release does not count them.
+		m.checkLimit, _ = cl.CheckLimit(ctx, m.ID)
 	}
 	for role, listed := range map[string]bool{"gateway": m.Gateway, "keeper": m.Keeper} {
 		if listed && !slices.Contains(s.Roles, role) {

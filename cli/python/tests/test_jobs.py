@@ -44,6 +44,13 @@ def test_quote_says_why_a_job_goes_unchecked():
     assert "unchecked" not in str(checked) and f"unchecked, because {unchecked.checks_reason}" in str(unchecked)
 
 
+def test_submit_warns_of_a_job_that_goes_unchecked(monkeypatch):
+    reply = {"job": "j-large", "checks_warning": "the results will not be checked: no checker"}
+    monkeypatch.setattr(idlemesh._client.meshctl, "query", lambda *_: reply)
+    with pytest.warns(UserWarning, match="will not be checked"):
+        assert idlemesh.submit("hello").id == "j-large"
+
+
 def test_only_a_check_without_a_deadline_delays_an_erasure(monkeypatch):
     check = {"result": "pending"}
     monkeypatch.setattr(idlemesh.Job, "status", lambda _: {"tasks": [{"check": check}, {}]})

@@ -373,7 +373,10 @@ def submit(
     guard = before_submit.get()
     if guard is not None:
         guard(options)
-    return Job(meshctl.query(*submit_command(module, args, inputs, {**options, "detach": True}))["job"])
+    admitted = meshctl.query(*submit_command(module, args, inputs, {**options, "detach": True}))
+    if "checks_warning" in admitted:
+        warn(admitted["checks_warning"])
+    return Job(admitted["job"])
 
 
 def quote(
