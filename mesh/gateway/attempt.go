@@ -167,6 +167,7 @@ func (g *Gateway) awaitEnd(ctx context.Context, a *attempt) attemptState {
 // acceptEnd settles a run's receipt. A receipt in which the provider reports the run as lost still counts as a loss,
 // unless the gateway has asked for it.
 func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
+	g.preferSavedWork(ctx, a)
 	r := a.end.Receipt.Value
 	hasLeft := r.Interim() && a.end.Renewal == nil
 	preempted := hasLeft && a.preempted()

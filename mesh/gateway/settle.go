@@ -102,11 +102,8 @@ func (g *Gateway) postReceipt(
 // settleSavedWork ends a lost lease with the receipt of its last snapshot, and reports whether it could. Later work is
 // not paid, because another provider is paid to redo it.
 func (g *Gateway) settleSavedWork(ctx context.Context, a *attempt) bool {
-	saved, ok := g.storage.SavedWork(a.Lease)
-	a.job.mu.Lock()
-	isKept := a.snapshotLocked() != nil
-	a.job.mu.Unlock()
-	if !ok || !isKept || g.env.Level() < record.LevelDelivery {
+	saved, ok := g.savedWork(a)
+	if !ok {
 		return false
 	}
 	if err := g.storage.StoreManifest(ctx, a.job.signed, saved); err != nil {
@@ -117,6 +114,28 @@ func (g *Gateway) settleSavedWork(ctx context.Context, a *attempt) bool {
 	err := g.settle(ctx, a, a.preempted(), false)
 	a.err = errors.Join(a.err, err)
 	return err == nil
+}
+
+// preferSavedWork replaces a run's interim receipt by that of the lease's snapshot, if the snapshot is further. A lease
+// starts again after both nodes have shut down, but the task goes on from the snapshot, whose work must be paid.
+func (g *Gateway) preferSavedWork(ctx context.Context, a *attempt) {
+	r := a.end.Receipt.Value
+	if a.logged != leaseRecovered || r.End != record.NodeLost || !r.Interim() {
+		return
+	}
+	saved, ok := g.savedWork(a)
+	if ok && saved.Receipt.Value.Usage.Work > r.Usage.Work && g.storage.StoreManifest(ctx, a.job.signed, saved) == nil {
+		a.end.Receipt, a.end.Manifest = &saved.Receipt, saved.Manifest
+	}
+}
+
+// savedWork returns the receipt of the task's snapshot, if an attempt has saved that and the ledger would pay for it.
+func (g *Gateway) savedWork(a *attempt) (_ wire.SavedWork, ok bool) {
+	saved, ok := g.storage.SavedWork(a.Lease)
+	a.job.mu.Lock()
+	isKept := a.snapshotLocked() != nil
+	a.job.mu.Unlock()
+	return saved, ok && isKept && g.env.Level() >= record.LevelDelivery
 }
 
 // paySaved is like settleSavedWork below record.LevelBilling, where a voucher needs no receipt.

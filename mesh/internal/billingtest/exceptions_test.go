@@ -81,7 +81,8 @@ func (w *world) isTie(l *lease) bool {
 		return false
 	}
 	// A wrong kernel call is a proof, if its provider signs it.
-	return w.capableCheckers(l) == 1 && (w.overbills || w.withholds != nothing)
+	signsNone := w.overbills || w.withholds != nothing || w.wasSubject(l, away, offMarket, refusing)
+	return w.capableCheckers(l) == 1 && signsNone
 }
 
 // hasLostRankWithUnknownInput reports whether a pool has lost a rank, and a message to a rank may have gone unanswered.

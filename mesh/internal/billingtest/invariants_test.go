@@ -106,6 +106,8 @@ func (w *world) assertPayIsPrompt(l *lease) {
 	switch {
 	case !l.drawn || !w.isHonest(l.provider) || l.checkedAt-l.settledAt <= record.Span(time.Hour):
 	case w.isKeptFromDelivering(l):
+	// The lease has ended because its provider was switched off for days, with the whole mesh.
+	case slices.ContainsFunc(w.interruptions, func(x record.Window) bool { return x.Has(l.settledAt) }):
 	case w.awaitsItsOnlyChecker(l):
 		w.excuseAs("honest but paid late: its only checker is off the market for days")
 	default:

@@ -31,6 +31,8 @@ type world struct {
 	observer *client.Client // has that key
 	book     book
 	excused  []string // see excuseAs
+	// The interruptions are the moments in which skip has switched the machines off.
+	interruptions []record.Window
 
 	todo    chan func() // work for the test's goroutine
 	outages int         // brief actions that are in force
@@ -88,6 +90,7 @@ func (w *world) isQuiet() bool {
 
 // skip lets time pass with all machines off, because their heartbeats would cost seconds of CPU time for each day.
 func (w *world) skip(d time.Duration) {
+	begin := record.At(time.Now())
 	w.stopTenant()
 	w.tenant.Close()
 	w.observer.Close()
@@ -98,6 +101,7 @@ func (w *world) skip(d time.Duration) {
 			m.Stop()
 		}
 	}
+	w.interruptions = append(w.interruptions, record.Window{From: begin, Until: record.At(time.Now()) + 1})
 	time.Sleep(d)
 	w.logf("the mesh starts again")
 	w.dial()
