@@ -18,6 +18,14 @@ const (
 	outOfRange // of float64
 )
 
+const (
+	// safeFloat32 is where float32 begins to round integers.
+	safeFloat32 = 1 << 24
+	// A number of shortNumberLen bytes has at most seven digits and a point, which float32 keeps about as well as it is
+	// written.
+	shortNumberLen = 8
+)
+
 // parseCell returns a cell's kind and its nearest float64. A comma counts as a decimal point.
 func parseCell(cell string) (kind, float64) {
 	switch cell {
@@ -61,7 +69,6 @@ func mayBeThousands(cell string, mark int) bool {
 
 // isExactly reports whether a float equals the integer in a cell.
 func isExactly(cell string, value float64) bool {
-	const safeFloat32 = 1 << 24
 	value = math.Abs(value)
 	return value < safeFloat32 || strconv.FormatFloat(value, 'f', 0, 64) == strings.TrimLeft(cell, "+-0")
 }

@@ -2,9 +2,11 @@ package table
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/csv"
 	"errors"
 	"io"
+	"math"
 	"slices"
 	"strings"
 
@@ -17,11 +19,14 @@ const maxRowSize = 16 << 20
 // A recordReader splits a file into rows of cells.
 type recordReader struct {
 	csv       *csv.Reader
+	text      *bufio.Reader // csv reads from it too, and has no buffer of its own
 	limit     io.LimitedReader
+	plain     plainParser
 	separator rune
-	preamble  int // the number of lines before the first that csv reads
-	comments  int // how many of those are comments
+	skipped   int // the number of lines so far that csv has not read
+	comments  int // before the first row
 	line      int // of the last row
+	wholeSize int // the bytes of the whole lines in the buffer, or zero if they have not been counted
 
 	emptyRows  tally // that have separators or quotes, but no values
 	blankLines tally // between two rows
@@ -39,13 +44,13 @@ func (t *tally) add(count, line int) {
 
 func newRecordReader(file *io.SectionReader) *recordReader {
 	r := &recordReader{}
-	text := openText(file)
-	r.skipPreamble(text)
+	r.limit = io.LimitedReader{R: openText(file), N: math.MaxInt64}
+	r.text = bufio.NewReaderSize(&r.limit, bufferSize)
+	r.skipPreamble(r.text)
 	if r.separator == 0 {
-		r.separator = detectSeparator(peek(text, bufferSize))
+		r.separator = detectSeparator(peek(r.text, bufferSize))
 	}
-	r.limit.R = text
-	r.csv = csv.NewReader(&r.limit)
+	r.csv = csv.NewReader(r.text)
 	r.csv.Comma = r.separator
 	r.csv.FieldsPerRecord = -1
 	r.csv.ReuseRecord = true
@@ -67,7 +72,7 @@ const separators = "\t;|, "
 
 // skipPreamble reads the comments that numpy.savetxt writes, and the line with which Excel names the separator.
 func (r *recordReader) skipPreamble(text *bufio.Reader) {
-	for ; ; r.preamble++ {
+	for ; ; r.skipped++ {
 		start := peek(text, len("sep=;\n"))
 		separator, isDeclared := strings.CutPrefix(strings.TrimSuffix(start, "\n"), "sep=")
 		switch {
@@ -116,6 +121,7 @@ func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
 
 // next returns the cells of the next row that has a value, or nil at the end. They are valid until the next call.
 func (r *recordReader) next() []string {
+	r.wholeSize = 0
 	for {
 		r.limit.N = maxRowSize
 		cells, err := r.csv.Read()
@@ -127,11 +133,11 @@ func (r *recordReader) next() []string {
 			return nil
 		}
 		if syntax, ok := errors.AsType[*csv.ParseError](err); ok {
-			abort.Errorf("line %d: %v; put quotes around whole cells only", r.preamble+syntax.StartLine, syntax.Err)
+			abort.Errorf("line %d: %v; put quotes around whole cells only", r.skipped+syntax.StartLine, syntax.Err)
 		}
 		abort.On(err)
 		line, _ := r.csv.FieldPos(0)
-		line += r.preamble
+		line += r.skipped
 		if r.line > 0 {
 			r.blankLines.add(line-r.line-1, r.line+1)
 		}
@@ -144,6 +150,26 @@ func (r *recordReader) next() []string {
 		}
 		r.emptyRows.add(1, line)
 	}
+}
+
+// nextPlain is like next if the following row is plain and in the buffer. Otherwise it reads nothing, and returns nil.
+func (r *recordReader) nextPlain() []float64 {
+	buffered, _ := r.text.Peek(r.text.Buffered())
+	if r.wholeSize == 0 {
+		r.wholeSize = bytes.LastIndexByte(buffered, '\n') + 1
+	}
+	if r.wholeSize == 0 {
+		return nil
+	}
+	size := r.plain.parse(buffered[:r.wholeSize], byte(r.separator))
+	if size == 0 {
+		return nil
+	}
+	_, _ = r.text.Discard(size) // The bytes are in the buffer.
+	r.wholeSize -= size
+	r.skipped++
+	r.line++
+	return r.plain.values
 }
 
 // filledLen returns the number of cells without the empty ones at the end.

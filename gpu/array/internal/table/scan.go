@@ -51,6 +51,9 @@ func Scan(file *io.SectionReader, name string) *Table {
 	}
 	for ; cells != nil; cells = s.records.next() {
 		s.addRow(cells)
+		if len(cells) == s.widest.cells && len(cells) <= len(s.columns) {
+			s.addPlainRows(len(cells))
+		}
 	}
 	if s.rows == 0 {
 		abort.Errorf("the file has no rows of numbers; write it with numpy.save or as CSV")
@@ -145,14 +148,34 @@ func (s *scanner) addRow(cells []string) {
 	}
 }
 
+// addPlainRows counts the following rows, as long as they are plain and addRow would learn nothing else from them.
+func (s *scanner) addPlainRows(width int) {
+	plain := &s.records.plain
+	plain.resize(width)
+	knowsMark := s.point.line > 0 && (s.isMarkCertain || s.records.separator != ';')
+	for i, c := range s.columns[:width] {
+		plain.allowed[i] = 0
+		if c.hasDecimals && knowsMark {
+			plain.allowed[i] |= isDecimal
+		}
+		if s.floats.rounded32 {
+			plain.allowed[i] |= isLong
+		}
+		if c.inexact32.line > 0 {
+			plain.allowed[i] |= isLarge
+		}
+	}
+	for s.records.nextPlain() != nil {
+		s.rows++
+	}
+}
+
 func (s *scanner) refuseLengths(short, long rowLength) {
 	abort.Errorf("line %d has %d cells, but line %d has %d, with %q as the separator; give all rows the same length, "+
 		"and remove titles and notes", short.line, short.cells, long.line, long.cells, s.records.separator)
 }
 
 func (s *scanner) addCell(e example) {
-	// A number of this length has at most seven digits and a point, which float32 keeps about as well as it is written.
-	const shortNumberLen = 8
 	c := &s.columns[e.column]
 	kind, value := parseCell(e.cell)
 	rounded := float64(float32(value))
@@ -219,7 +242,8 @@ func (s *scanner) checkDecimalMark() {
 
 // finish derives the shape, the type and the notices from all rows.
 func (s *scanner) finish() {
-	s.end = s.widest.cells
+	s.width = s.widest.cells
+	s.end = s.width
 	s.Shape = []int{s.rows, s.end - s.start}
 	if s.isNamed {
 		s.end = s.start + 1

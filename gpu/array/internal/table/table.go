@@ -24,53 +24,78 @@ type Table struct {
 	file       *io.SectionReader
 	hasHeader  bool
 	start, end int // the range of columns that is read
+	width      int // of the file
 	floats     floatLimits
 
-	records  *recordReader
-	rest     []string // the unread cells of the current row
-	position int      // the number of cells that have been read
+	records *recordReader
+	values  []float64 // of the current row if that is plain, or nil
+	cells   []string  // of any other row
+	rowEnd  int       // the row-major position after the current row
 }
 
 // Floats fills dst with the cells from the given one on, in row-major order. A missing value is NaN.
 func (t *Table) Floats(start int, dst []float64) {
-	for i := range dst {
-		_, dst[i] = parseCell(t.cell(start + i))
-	}
+	readCells(t, start, dst, func(cell string) float64 {
+		_, value := parseCell(cell)
+		return value
+	})
 }
 
 // Integers is like Floats for a table of integers.
 func (t *Table) Integers(start int, dst []int64) {
-	for i := range dst {
-		cell := t.cell(start + i)
+	readCells(t, start, dst, func(cell string) int64 {
 		value, err := strconv.ParseInt(cell, 10, 64)
 		if err != nil {
 			abort.Errorf("line %d: %.40s does not fit in int64; add a decimal point if it may be rounded", t.records.line, cell)
 		}
-		dst[i] = value
+		return value
+	})
+}
+
+// readCells starts again from the top of the file if it has passed the first cell.
+func readCells[T int64 | float64](t *Table, start int, dst []T, parse func(cell string) T) {
+	width := t.end - t.start
+	if t.records == nil || start < t.rowEnd-width {
+		t.rewind()
+	}
+	for len(dst) > 0 {
+		for t.rowEnd <= start {
+			t.nextRow()
+		}
+		first, n := t.end-(t.rowEnd-start), min(len(dst), t.rowEnd-start)
+		if t.values != nil {
+			for i, value := range t.values[first:][:n] {
+				dst[i] = T(value)
+			}
+		} else {
+			for i, cell := range t.cells[first:][:n] {
+				dst[i] = parse(cell)
+			}
+		}
+		dst, start = dst[n:], start+n
 	}
 }
 
-// cell returns the cell at a position. It starts again from the top of the file if it has passed that position.
-func (t *Table) cell(position int) (cell string) {
-	if t.records == nil || position < t.position {
-		t.records = newRecordReader(t.file)
-		t.rest = nil
-		t.position = 0
-		if t.hasHeader {
-			t.records.next()
-		}
+func (t *Table) rewind() {
+	t.records = newRecordReader(t.file)
+	t.rowEnd = 0
+	if t.hasHeader {
+		t.records.next()
 	}
-	for ; t.position <= position; t.position++ {
-		if len(t.rest) == 0 {
-			cells := t.records.next()
-			if len(cells) < t.end {
-				abort.Errorf("the file has changed while it was read")
-			}
-			t.rest = cells[t.start:t.end]
-		}
-		cell, t.rest = t.rest[0], t.rest[1:]
+	t.records.plain.resize(t.width)
+	for i := range t.width {
+		t.records.plain.allowed[i] = anyTraits
 	}
-	return cell
+}
+
+func (t *Table) nextRow() {
+	t.rowEnd += t.end - t.start
+	if t.values = t.records.nextPlain(); t.values != nil {
+		return
+	}
+	if t.cells = t.records.next(); len(t.cells) < t.end {
+		abort.Errorf("the file has changed while it was read")
+	}
 }
 
 // floatLimits holds the first cell that meets each limit of a float type.

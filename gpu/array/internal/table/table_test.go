@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -89,6 +90,35 @@ func TestNoticesAndErrors(t *testing.T) {
 	} {
 		if have := describe(test.file, test.column); !strings.Contains(have, test.want) {
 			t.Errorf("%.60q gives %s, want %s", test.file, have, test.want)
+		}
+	}
+}
+
+// TestPlainRowsEqualQuotedOnes compares the fast path with the general one, which takes every row that has a quote.
+func TestPlainRowsEqualQuotedOnes(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	odd := []string{"-0", "1.", ".5", "-", "1e5", "1e+22", "1e-23", "2E+100", "1e+0", "1,5", "NA", "", "1.234", "16777217",
+		"16777216", "9007199254740993", "0.000000000000001", "0.500000000", "1.5.", "7x"}
+	for range 500 {
+		separator := []string{",", ";", "\t"}[random.IntN(3)]
+		format := []string{"%.0f", "%.3f", "%.5g", "%.9e", "%.14g", "%v"}[random.IntN(6)]
+		header, scale := "a"+separator+"b\n", math.Pow10(random.IntN(24)-8)
+		plain, quoted := header, header
+		for i := range 2 * (1 + random.IntN(12)) {
+			cell, end := fmt.Sprintf(format, random.NormFloat64()*scale), []string{separator, "\n"}[i%2]
+			if random.IntN(15) == 0 {
+				cell = odd[random.IntN(len(odd))]
+			}
+			quoted += `"` + cell + `"` + end
+			if strings.Contains(cell, ",") {
+				cell = `"` + cell + `"`
+			}
+			plain += cell + end
+		}
+		for _, column := range []string{"", "a", "b"} {
+			if have, want := describe(plain, column), describe(quoted, column); have != want {
+				t.Fatalf("column %q of %q gives %s, want %s", column, plain, have, want)
+			}
 		}
 	}
 }

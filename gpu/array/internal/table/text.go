@@ -17,7 +17,7 @@ var errNotText = errors.New("this is neither a .npy file, a .npz archive nor tex
 
 // openText returns a file's text as UTF-8 without a byte order mark, with a line feed at the end of each line. Bytes
 // that are not UTF-8 pass unchanged, because they can only be part of a name.
-func openText(file *io.SectionReader) *bufio.Reader {
+func openText(file *io.SectionReader) io.Reader {
 	raw := bufio.NewReaderSize(io.NewSectionReader(file, 0, file.Size()), bufferSize)
 	var text io.Reader = raw
 	prefix, _ := raw.Peek(3)
@@ -33,7 +33,7 @@ func openText(file *io.SectionReader) *bufio.Reader {
 		text = &utf16Reader{from: raw, order: binary.BigEndian}
 	}
 	_, _ = raw.Discard(mark) // The bytes are in the buffer.
-	return bufio.NewReaderSize(&lineFeedReader{from: text}, bufferSize)
+	return &lineFeedReader{from: text}
 }
 
 // A utf16Reader converts UTF-16 to UTF-8.
@@ -83,7 +83,10 @@ type lineFeedReader struct {
 func (r *lineFeedReader) Read(data []byte) (int, error) {
 	n, err := r.from.Read(data)
 	kept := data[:0]
-	for _, char := range data[:n] {
+	if !r.afterCR {
+		kept = data[:ordinaryLen(data[:n])]
+	}
+	for _, char := range data[len(kept):n] {
 		switch {
 		case char == 0:
 			return 0, errNotText
@@ -95,4 +98,17 @@ func (r *lineFeedReader) Read(data []byte) (int, error) {
 		r.afterCR = char == '\r'
 	}
 	return len(kept), err
+}
+
+// ordinaryLen returns the length of a prefix that has neither a zero byte nor a CR. It tests eight bytes at a time.
+func ordinaryLen(data []byte) (n int) {
+	const ones, highBits = 0x0101_0101_0101_0101, 0x8080_8080_8080_8080
+	for ; n+8 <= len(data); n += 8 {
+		word := binary.LittleEndian.Uint64(data[n:])
+		withoutCR := word ^ '\r'*ones
+		if ((word-ones)&^word|(withoutCR-ones)&^withoutCR)&highBits != 0 {
+			break
+		}
+	}
+	return n
 }
