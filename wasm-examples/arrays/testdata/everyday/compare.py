@@ -1,0 +1,65 @@
+"""Checks this directory's programs against their twins in NumPy, and compares their times: compare.py MESHCTL
+
+Both sides alternate for three rounds, each in a new process, and the medians count. A job's time is its task's, less
+that of an empty task. Both times include reading the inputs.
+"""
+import concurrent.futures
+import json
+import os
+import pathlib
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+import numpy as np
+import twins
+
+ROUNDS = 3
+# Rounding changes a few pixels of the fractal's edge, and the two sides of ising draw different random numbers.
+TOLERANCES = {"mandelbrot": 1e-2, "ising": 1e-2}
+
+
+def run_job(meshctl: pathlib.Path, name: str) -> float:
+    module = os.path.dirname(os.path.abspath(__file__))
+    command = [meshctl, "--home=home", "-o", "json", "submit", module, "--input=d=data", "--output-dir=out", "--", name]
+    result = json.loads(subprocess.run(command, check=True, capture_output=True, stdin=subprocess.DEVNULL).stdout)
+    return result["receipt"]["usage"]["wall_ms"] / 1000
+
+
+def run_twin(name: str) -> tuple[float, np.ndarray]:
+    start = time.perf_counter()
+    with np.errstate(all="ignore"):
+        result = twins.PROGRAMS[name]()
+    return time.perf_counter() - start, np.asarray(result, float)
+
+
+def compare(meshctl: pathlib.Path, name: str) -> float:
+    ours, theirs = [], []
+    for _ in range(ROUNDS):
+        empty = run_job(meshctl, "empty")
+        ours.append(run_job(meshctl, name) - empty)
+        with concurrent.futures.ProcessPoolExecutor(1) as process:
+            seconds, want = process.submit(run_twin, name).result()
+        theirs.append(seconds)
+    error = np.linalg.norm(np.nan_to_num(np.load("out/r.npy")) - np.nan_to_num(want))
+    if not error <= TOLERANCES.get(name, 1e-4) * np.linalg.norm(np.nan_to_num(want)):
+        sys.exit(f"{name} differs from NumPy by {error}")
+    job, numpy = max(statistics.median(ours), 0.001), statistics.median(theirs)
+    print(f"{name}: {job:.3f} s, NumPy {numpy:.3f} s, ratio {numpy / job:.2f}", flush=True)
+    return numpy / job
+
+
+def main() -> None:
+    meshctl = pathlib.Path(sys.argv[1]).resolve()
+    with tempfile.TemporaryDirectory() as directory:
+        os.chdir(directory)
+        os.mkdir("data")
+        twins.make_inputs()
+        ratios = [compare(meshctl, name) for name in twins.PROGRAMS]
+    print(f"geometric mean {statistics.geometric_mean(ratios):.2f}, least {min(ratios):.2f}")
+
+
+if __name__ == "__main__":
+    main()
