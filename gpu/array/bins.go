@@ -9,8 +9,9 @@ const (
 	maxRun = 64
 	// A table of at most so many rows gets a copy for each run. That takes at most four times the values' memory.
 	maxCopiedRows = 4 * maxRun
-	// maxCopiedValues keeps the positions in all copies exact.
-	maxCopiedValues = maxExact / maxCopiedRows * maxRun
+	// A small table gets at most tileLen values at a time. Their positions then stay in a CPU's cache, and those in all
+	// copies are exact.
+	tileLen = 1 << 19
 )
 
 // addFloatRows is addRows for floats and complex numbers.
@@ -38,7 +39,7 @@ func zeroRows(size int, rows *Array) *Array { return Zeros(size, rows.shape()[1]
 func sumInCopies(numbers, rows *Array, size int) *Array {
 	n := numbers.Size()
 	cut := n - n%maxRun // A remainder is summed apart, because padding would copy all rows.
-	if n > maxCopiedValues {
+	if n > tileLen {
 		cut = n / 2 / maxRun * maxRun
 	}
 	if cut > 0 && cut < n {

@@ -86,14 +86,14 @@ func (a *Array) update(
 
 // addRows adds each of some rows to the row of the matrix a that has its number.
 func (a *Array) addRows(numbers, rows *Array) *Array {
-	switch {
+	switch n := numbers.Size(); {
 	case a.wide != nil:
 		return a.addWideRows(numbers, rows)
 	case a.dtype >= Float32:
 		return a.addFloatRows(numbers, rows)
-	case numbers.Size() > maxExact:
-		first := a.addRows(numbers.Slice(0, 0, maxExact), rows.Slice(0, 0, maxExact))
-		return first.addRows(numbers.Slice(0, maxExact, End), rows.Slice(0, maxExact, End))
+	case n > maxExact, n > tileLen && a.shape()[0] <= maxCopiedRows && rows.bounds.magnitude() <= 1:
+		first := a.addRows(numbers.Slice(0, 0, n/2), rows.Slice(0, 0, n/2))
+		return first.addRows(numbers.Slice(0, n/2, End), rows.Slice(0, n/2, End))
 	}
 	words := numbers.words()
 	sums := bilinearFunc(func(x, factor *lazy.Tensor) *lazy.Tensor {
