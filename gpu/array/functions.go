@@ -93,17 +93,8 @@ func (a *Array) Sin() *Array { return a.periodic(kernel.Sin, own.Sin) }
 // Cos returns the cosines, with the accuracy of Sin.
 func (a *Array) Cos() *Array { return a.periodic(kernel.Cos, own.Cos) }
 
-// periodic first brings the angles within the range of the kernel. It leaves those below half the period unchanged.
 func (a *Array) periodic(f kernel.Function, ofFloat64 any) *Array {
-	const (
-		limit  = 1 << 20
-		period = 2006302.75 // This float32 is within 1e-5 of a multiple of 2π.
-	)
-	return a.function(ofFloat64, func(angles *Array) *Array {
-		x := angles.tensor()
-		periods := x.Scale(1/period).Apply(kernel.Round).With(kernel.Plus, 0) // Adding zero keeps the sign of -0 in x.
-		return floats(x.Sub(periods.Scale(period)).Clip(-limit, limit).Apply(f))
-	})
+	return a.function(ofFloat64, func(angles *Array) *Array { return floats(angles.tensor().Periodic(f)) })
 }
 
 // Floor rounds down.

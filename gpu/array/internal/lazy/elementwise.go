@@ -125,6 +125,24 @@ func (t *Tensor) Remainder(divisor float32) *Tensor {
 	return t.graph.elementwise(&operation{top.Sub(multiple), 3, 3 + kernel.ExpFLOP}, t)
 }
 
+// Periodic applies the kernel's sine or cosine to angles of any size.
+func (t *Tensor) Periodic(f kernel.Function) *Tensor {
+	return t.graph.elementwise(t.graph.angleReduction, t).Apply(f)
+}
+
+// newAngleReduction returns the operation that brings angles within the range of the kernel's sine. It leaves those
+// below half its period unchanged.
+func newAngleReduction() *operation {
+	const (
+		limit  = 1 << 20
+		period = 2006302.75 // This float32 is within 1e-5 of a multiple of 2π.
+	)
+	number := kernel.Constant
+	periods := again.Mul(number(1 / period)).Apply(kernel.Round).Add(number(0)) // Adding zero keeps the sign of -0.
+	code := top.Sub(periods.Mul(number(period))).Combine(kernel.Most, number(-limit)).Combine(kernel.Least, number(limit))
+	return &operation{code, 3, 6 + kernel.ExpFLOP}
+}
+
 // With is like Combine with a number.
 func (t *Tensor) With(f kernel.Function, x float32) *Tensor { return t.Combine(f, t.graph.Full(x)) }
 

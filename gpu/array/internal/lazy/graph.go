@@ -33,8 +33,9 @@ type Graph struct {
 	err     error // the first failure of the device, after which no tensor is valid
 	current []int // the shape of the result that is being allocated
 
-	instructions []operation // by opcode, so that most elementwise operations need no allocation
-	zero         *operation  // the commonest constant
+	instructions   []operation // by opcode, so that most elementwise operations need no allocation
+	zero           *operation  // the commonest constant
+	angleReduction *operation
 
 	pending  []*node          // in the order of their creation, so that a node follows its inputs
 	resident []*node          // computed, and reachable at the last collection
@@ -105,7 +106,10 @@ func New(device machine.Device, target machine.Target) *Graph {
 	m := machine.New(device)
 	m.Target = target
 	m.DropsOutgrown = true
-	return &Graph{machine: m, instructions: newInstructions(), zero: &operation{code: kernel.Constant(0)}}
+	return &Graph{
+		machine: m, instructions: newInstructions(), zero: &operation{code: kernel.Constant(0)},
+		angleReduction: newAngleReduction(),
+	}
 }
 
 // Shape returns the lengths of the axes. The caller must not modify them.
