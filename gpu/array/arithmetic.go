@@ -1,6 +1,7 @@
 package array
 
 import (
+	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/kernel"
 )
@@ -12,11 +13,18 @@ func (a *Array) binary(x Operand, least DType, f func(a, b *Array) *Array) *Arra
 
 // combineParts applies a binary function of the kernel to the corresponding parts of two arrays of one type.
 func combineParts(f kernel.Function, a, b *Array) *Array {
-	out := &Array{dtype: a.dtype, bounds: a.bounds, origin: a.origin.with(b.origin)}
-	for i, part := range a.parts {
-		out.addPart(part.Combine(f, b.parts[i]))
+	out := new(struct { // This is the commonest operation, and an allocation is a quarter of its cost.
+		Array
+		first lazy.Tensor
+	})
+	out.dtype = a.dtype
+	out.bounds = a.bounds
+	out.origin = a.origin.with(b.origin)
+	out.addPart(a.parts[0].CombineIn(&out.first, f, b.parts[0]))
+	if len(a.parts) > 1 {
+		out.addPart(a.parts[1].Combine(f, b.parts[1]))
 	}
-	return out
+	return &out.Array
 }
 
 // combine applies a sum, a difference or a product to two arrays of one type, given its name in both kinds of kernel.

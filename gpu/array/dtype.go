@@ -137,6 +137,9 @@ func (a *Array) operand(x Operand, least DType) *Array {
 		abort.On(b.Err())
 		return b
 	}
+	if value, ok := x.(float64); ok && a.dtype == Float32 {
+		return constant(value, false)
+	}
 	value, whole, isNumber := realNumber(x)
 	t := a.dtype.atLeast(least)
 	switch {

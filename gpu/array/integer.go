@@ -146,7 +146,9 @@ func addIntegers(f kernel.Function, a, b *Array) *Array {
 		bounds = interval{a.bounds.low - b.bounds.high, a.bounds.high - b.bounds.low}
 	}
 	if bounds.isExact() && !a.hasLimbs() && !b.hasLimbs() {
-		return integers(a.tensor().Combine(f, b.tensor()), bounds)
+		sum := combineParts(f, a, b)
+		sum.bounds = bounds
+		return sum
 	}
 	aHigh, aLow := a.limbs()
 	bHigh, bLow := b.limbs()

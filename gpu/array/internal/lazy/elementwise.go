@@ -56,7 +56,15 @@ func (g *Graph) repeat(op *operation, shape []int) *Tensor {
 func (t *Tensor) isConstant() bool { return t.kind == constant }
 
 func (g *Graph) elementwise(op *operation, inputs ...*Tensor) *Tensor {
-	t := &Tensor{graph: g, recipe: recipe{kind: elementwise, op: op, shape: inputs[0].shape, len: inputs[0].len}}
+	return g.elementwiseIn(new(Tensor), op, inputs...)
+}
+
+func (g *Graph) elementwiseIn(t *Tensor, op *operation, inputs ...*Tensor) *Tensor {
+	t.graph = g
+	t.kind = elementwise
+	t.op = op
+	t.shape = inputs[0].shape
+	t.len = inputs[0].len
 	for _, input := range inputs[1:] {
 		switch {
 		case len(input.shape) == 0 || slices.Equal(input.shape, t.shape):
@@ -79,16 +87,19 @@ func (t *Tensor) Apply(f kernel.Function) *Tensor {
 }
 
 // Combine returns f(t, u) for a binary function of the expression kernel, with broadcasting.
-func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor {
+func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor { return t.CombineIn(new(Tensor), f, u) }
+
+// CombineIn is like Combine, and may keep the result in a zero Tensor that the caller has allocated.
+func (t *Tensor) CombineIn(room *Tensor, f kernel.Function, u *Tensor) *Tensor {
 	if t.isConstant() && u.isConstant() {
 		if x, ok := fold(f, t.op.number(), u.op.number()); ok {
 			return t.graph.Full(x, array.Broadcast(t.shape, u.shape)...)
 		}
 	}
 	if t == u { // With a single reader, t can still be fused.
-		return t.graph.elementwise(&operation{top.Combine(f, top), 2, 1}, t)
+		return t.graph.elementwiseIn(room, &operation{top.Combine(f, top), 2, 1}, t)
 	}
-	return t.graph.elementwise(&t.graph.instructions[kernel.OpBinary+byte(f)], t, u)
+	return t.graph.elementwiseIn(room, &t.graph.instructions[kernel.OpBinary+byte(f)], t, u)
 }
 
 // fold computes a binary function of two constants as the kernel would, if it can. The result then needs no operand.

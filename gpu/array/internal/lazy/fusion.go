@@ -26,7 +26,7 @@ type term struct {
 }
 
 func (t *term) addOperand(n *node) {
-	if t.index(n) >= 0 {
+	if t.operands[0] == n || t.operands[1] == n || t.operands[2] == n {
 		return
 	}
 	if t.count < maxOperands {
@@ -35,19 +35,18 @@ func (t *term) addOperand(n *node) {
 	t.count++
 }
 
-// index returns the position of an operand, or -1.
-func (t *term) index(n *node) int {
-	for i := range min(t.count, maxOperands) {
-		if t.operands[i] == n {
-			return i
-		}
+// index returns the position of an operand.
+func (t *term) index(n *node) (i int) {
+	for t.operands[i] != n {
+		i++
 	}
-	return -1
+	return i
 }
 
 // measure sets the term of n, and reports whether one command can compute it.
 func (n *node) measure() bool {
 	t := &n.term
+	t.operands = [maxOperands]*node{}
 	t.count = 0
 	t.bytes = len(n.op.code)
 	t.stack = n.op.stack
@@ -66,19 +65,30 @@ func (n *node) measure() bool {
 			t.addOperand(operand)
 		}
 	}
+	return n.fits()
+}
+
+func (n *node) fits() bool {
+	t := &n.term
 	return t.count <= maxOperands && t.bytes <= kernel.MaxProgram && t.stack <= kernel.MaxStack &&
 		t.flop*n.len <= kernel.MaxFLOP
 }
 
-// fuse gives an elementwise node a value, unless its reader can continue its program.
+// canWait reports whether the reader of n can continue its program.
+func (n *node) canWait() bool {
+	return n.unreachable && n.readers == 1 && n.fitsReader && !n.isStrided()
+}
+
+// fuse gives values to the inputs of a measured node until it fits in a command, and to the node unless it can wait.
 func (g *Graph) fuse(n *node) {
-	for !n.measure() {
+	for !n.fits() {
 		g.materialise(slices.MaxFunc(n.inputs, compareSavings))
+		n.measure()
 	}
 	switch {
 	case n.isStrided():
 		g.setValue(n, g.combineStrided(n))
-	case !n.unreachable || n.readers > 1 || !n.fitsReader:
+	case !n.canWait():
 		g.setValue(n, g.express(n))
 	}
 }
@@ -197,8 +207,11 @@ func (n *node) isStrided() bool {
 
 // isSliceOf reports whether the value of n has count distinct elements with gaps between them.
 func (n *node) isSliceOf(count int) bool {
-	v := n.value
-	return v != nil && !n.isDense && v.Compact().Len() == count && !v.Transpose(v.Layout()...).IsDense()
+	return n.value != nil && !n.isDense && hasGaps(n.value, count)
+}
+
+func hasGaps(v *machine.Value, count int) bool {
+	return v.Compact().Len() == count && !v.Transpose(v.Layout()...).IsDense()
 }
 
 func (n *node) readsMemory() bool { return n.value != nil || n.term.count > 0 }

@@ -45,6 +45,8 @@ type Graph struct {
 	pendingLen     int
 	uncollectedLen int
 	uploadedLen    int // since the last run
+	temporaries    int // since the last collection
+	speculation    speculation
 }
 
 // A Tensor is the program's handle of an immutable tensor.
@@ -55,7 +57,8 @@ type Tensor struct {
 	node    *node     // is nil if the result was taken for a temporary, and has to be computed again
 	inputs  []*Tensor // are kept only as long as that may be necessary
 	room    [maxOperands]*Tensor
-	isNamed bool // the program uses it beyond one expression, so it is no temporary
+	token   *runToken // of the run that has speculated on it, or nil
+	isNamed bool      // the program uses it beyond one expression, so it is no temporary
 
 	words atomic.Pointer[Tensor] // the result of ToWords, or nil
 }
@@ -158,7 +161,6 @@ func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	g.mu.Lock()
 	g.enqueue(t)
 	g.pendingLen += work
-	g.uncollectedLen += max(work, nodeLen)
 	isDue := len(g.pending) >= maxPendingNodes || g.pendingLen >= maxPendingLen || g.err != nil
 	g.mu.Unlock()
 	if isDue {
@@ -221,6 +223,10 @@ func (g *Graph) run() {
 	g.pending = g.pending[:0]
 	g.pendingLen, g.uploadedLen = 0, 0
 	g.machine.Flush()
+	if g.temporaries >= maxTemporaries {
+		g.collect()
+		g.sweep()
+	}
 }
 
 // forgetOperation leaves a computed node only its result.
@@ -233,6 +239,9 @@ func (n *node) forgetOperation() {
 }
 
 func (g *Graph) evaluate(n *node) {
+	if n.kind == elementwise && n.measure() && n.canWait() {
+		return
+	}
 	mark := g.machine.Mark()
 	g.current = n.shape
 	switch n.kind {

@@ -107,6 +107,43 @@ func TestTemporariesThatTheProgramKeepsAreComputedOnlyOnceMore(t *testing.T) {
 	}
 }
 
+// oscillate runs a loop on small tensors, and returns the position after every so many steps.
+func oscillate(g *Graph, steps, interval int) (kept []*Tensor) {
+	x, v := g.Upload([]float32{1}, 1), g.Upload([]float32{0}, 1)
+	for i := 1; i <= steps; i++ {
+		v = v.Sub(x.Scale(0.01))
+		x = x.Add(v.Scale(0.01))
+		if i%interval == 0 {
+			kept = append(kept, x)
+		}
+	}
+	return kept
+}
+
+func TestSpeculationChangesNoResultAndPausesForALoopThatKeepsItsSteps(t *testing.T) {
+	const steps = 8 * maxPendingNodes
+	for _, interval := range []int{steps, 1000, 100} {
+		g, d := newGraph(t)
+		kept := oscillate(g, steps, interval)
+		if pauses, want := g.speculation.held >= maxHeldRuns, interval < steps; pauses != want {
+			t.Errorf("interval %d: %d runs are held", interval, g.speculation.held)
+		}
+		have := make([]float32, len(kept))
+		Stack(kept...).Read(0, have)
+		x, v := float32(1), float32(0)
+		for i := 1; i <= steps; i++ {
+			v -= float32(x * 0.01)
+			x += float32(v * 0.01)
+			if i%interval == 0 && have[i/interval-1] != x {
+				t.Fatalf("interval %d: step %d gives %v, want %v", interval, i, have[i/interval-1], x)
+			}
+		}
+		if len(d.commands) > 3*steps {
+			t.Errorf("interval %d: %d steps of two commands took %d", interval, steps, len(d.commands))
+		}
+	}
+}
+
 func TestReachableViewKeepsItsElements(t *testing.T) {
 	g, _ := newGraph(t)
 	x := g.Upload(slices.Repeat([]float32{3}, large), large)
