@@ -154,10 +154,7 @@ func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	if t.len == 0 {
 		return g.Full(0, t.shape...)
 	}
-	t.inputs = t.room[:0]
-	for _, input := range inputs {
-		t.inputs = append(t.inputs, input)
-	}
+	t.inputs = append(t.room[:0], inputs...)
 	g.mu.Lock()
 	g.enqueue(t)
 	g.pendingLen += work
