@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -42,7 +43,7 @@ func (t commands) moduleCommand() *cli.Command {
 // loadModule reads a module from any source that submit accepts.
 func (t commands) loadModule(c *cli.Context, source string) ([]byte, error) {
 	o := jobspec.Options{Source: jobspec.Setting{Option: "module", Text: source}}
-	err := jobspec.LoadModule(c.Context, t.Terminal, &o)
+	err := o.Load(c.Context, t.Terminal, new(modelfit.Fitter))
 	if r, ok := errors.AsType[*term.Refusal](err); ok {
 		r.Text = term.Prefix(term.CommandName(c)) + strings.TrimPrefix(r.Text, "submit: ")
 	}

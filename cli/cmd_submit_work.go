@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/marketcmd"
@@ -29,13 +30,10 @@ import (
 	"idlemesh/sandbox"
 )
 
-// defaultTaskMemory is the limit in bytes that a submission gets if it names none.
-const defaultTaskMemory = 1 << 30
-
 // measureWork returns the work of a job whose kernels' results do not affect what it does next. It runs every task in a
 // local sandbox, which counts fuel and meters the kernels without computing them.
 func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobspec.Options) (*marketcmd.Work, error) {
-	files, err := jobspec.Files(o.Inputs)
+	files, err := fitting.Files(o.Inputs)
 	if err != nil {
 		return nil, fmt.Errorf("submit: %w", term.PlainError(err))
 	}
@@ -53,7 +51,7 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 	if spec.DeviceRequests, err = cl.HasDeviceRequests(ctx, o.Request); err != nil {
 		return nil, fmt.Errorf("submit: %w", err)
 	}
-	spec.Limits.Memory = cmp.Or(spec.Limits.Memory, defaultTaskMemory)
+	spec.Limits.Memory = cmp.Or(spec.Limits.Memory, fitting.DefaultLimit)
 	for _, f := range files {
 		spec.Inputs[f.Path] = sandbox.Input{Blob: f.Path, Size: f.Size()}
 	}
@@ -88,7 +86,7 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 }
 
 // byPrecision returns a job's work in both precisions, or nil if they are the same.
-func byPrecision(work marketcmd.Work, products jobspec.Products, gpu kernel.Reference) *marketcmd.Precisions {
+func byPrecision(work marketcmd.Work, products fitting.Products, gpu kernel.Reference) *marketcmd.Precisions {
 	inFloat32, inInt8 := products.Work(gpu, work.FLOP)
 	switch {
 	case inFloat32 == inInt8:
@@ -148,9 +146,9 @@ func (m workMeter) runShards(ctx context.Context, shards int) (work marketcmd.Wo
 }
 
 // runPreview meters one pass over a preview's samples, and two. Both run at once if they surely fit into the worker.
-func (m workMeter) runPreview(ctx context.Context, shard int, p jobspec.Preview) (once, twice sandbox.Usage, _ error) {
+func (m workMeter) runPreview(ctx context.Context, shard int, p fitting.Preview) (once, twice sandbox.Usage, _ error) {
 	var runs errgroup.Group
-	if !m.spec.DeviceRequests || m.spec.Limits.Memory > defaultTaskMemory {
+	if !m.spec.DeviceRequests || m.spec.Limits.Memory > fitting.DefaultLimit {
 		runs.SetLimit(1)
 	}
 	for i, usage := range []*sandbox.Usage{&once, &twice} {
@@ -165,7 +163,7 @@ func (m workMeter) runPreview(ctx context.Context, shard int, p jobspec.Preview)
 
 // extrapolate runs a preview's samples once, and then twice. The difference is their cost without that of loading,
 // tracing and saving, which a long run pays only once.
-func (m workMeter) extrapolate(ctx context.Context, p jobspec.Preview) (marketcmd.Work, error) {
+func (m workMeter) extrapolate(ctx context.Context, p fitting.Preview) (marketcmd.Work, error) {
 	work := marketcmd.Work{Estimated: true}
 	once, twice, err := m.runPreview(ctx, 0, p)
 	if err != nil {
@@ -182,7 +180,7 @@ func (m workMeter) extrapolate(ctx context.Context, p jobspec.Preview) (marketcm
 // addExchange returns the work of data-parallel training, given that of the same samples on one device. Each further
 // rank loads the model, and every rank exchanges its gradients and updates its weights in each step.
 func (m workMeter) addExchange(
-	ctx context.Context, alone marketcmd.Work, e jobspec.Exchange, ranks int,
+	ctx context.Context, alone marketcmd.Work, e fitting.Exchange, ranks int,
 ) (marketcmd.Work, error) {
 	m.spec.Env["MESH_POOL"] = strconv.Itoa(ranks)
 	m.spec.Env["MESH_SHARD_COUNT"] = strconv.Itoa(ranks)
@@ -229,7 +227,7 @@ const modulePrefix = "/module/"
 // A dryHost serves a job's files from the tenant's disk, and discards the outputs.
 type dryHost struct {
 	module []byte
-	files  []jobspec.File
+	files  []fitting.File
 	stderr strings.Builder
 }
 
@@ -237,7 +235,7 @@ func (h *dryHost) Open(blob string) (io.ReaderAt, error) {
 	if strings.HasPrefix(blob, modulePrefix) {
 		return bytes.NewReader(h.module), nil
 	}
-	return jobspec.FindFile(h.files, blob)
+	return fitting.FindFile(h.files, blob)
 }
 
 func (*dryHost) Create(string) (io.WriteCloser, error) { return discarded{io.Discard}, nil }

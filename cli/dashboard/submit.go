@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -53,7 +54,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 // checkJob runs the checks of `meshctl submit`. A warning stops the job if the form asks for that, because the next
 // page appears only once the job is paid for.
 func checkJob(r *http.Request, cl *client.Client, job *jobspec.Options) error {
-	err := job.Fit(r.Context(), cl)
+	err := job.FitTo(r.Context(), cl)
 	if err != nil || len(job.Warnings) == 0 || r.FormValue("stop-on-warning") == "" {
 		return err
 	}
@@ -108,14 +109,14 @@ func readJob(r *http.Request) (*jobspec.Options, error) {
 // loadModule loads the bundled module that the form has chosen, or else the uploaded one.
 func loadModule(r *http.Request, job *jobspec.Options) error {
 	if job.Source.Text != term.StdinName {
-		return jobspec.LoadModule(r.Context(), term.Terminal{Err: io.Discard}, job)
+		return job.Load(r.Context(), term.Terminal{Err: io.Discard}, new(modelfit.Fitter))
 	}
 	module, header, err := r.FormFile("module")
 	if err != nil {
 		return term.Usage("meshctl new", "a module is required: choose a .wasm file or a bundled module")
 	}
 	defer module.Close()
-	if err := jobspec.LoadModule(r.Context(), term.Terminal{In: module}, job); err != nil {
+	if err := job.Load(r.Context(), term.Terminal{In: module}, new(modelfit.Fitter)); err != nil {
 		return term.Usage("", "%s", strings.Replace(err.Error(), "stdin", header.Filename, 1))
 	}
 	job.Name = header.Filename

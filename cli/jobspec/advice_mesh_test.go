@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -21,7 +22,8 @@ import (
 func runJob(t *testing.T, cl *client.Client, flags flagSet, need uint64, preflight bool) error {
 	d := flags.read(t)
 	d.Module, d.Preflight = meshtest.Guest{}.Wasm(), preflight
-	if _, err := fit(t.Context(), cl, &d.Request, d.onnxNeed(need)); err != nil {
+	memory := fitting.MemoryNeed{Bytes: need, What: "the tensors", Remedies: func(uint64) []string { return nil }}
+	if _, err := memory.Reserve(t.Context(), cl, &d.Request); err != nil {
 		return err
 	}
 	admitted, err := cl.Submit(t.Context(), d.Request)
@@ -102,23 +104,6 @@ func TestFollowingTheAdviceOfAMesh(t *testing.T) {
 					}
 				})
 			})
-		}
-	}
-}
-
-func TestSmallerBatchesAreAdvisedOnlyIfTheyCanHelp(t *testing.T) {
-	for _, tc := range []struct {
-		Options
-		helps bool
-	}{
-		{Options{largestBatch: 16, stateMemory: 800 << 20}, true},
-		{Options{largestBatch: 1, stateMemory: 800 << 20}, false},
-		{Options{largestBatch: 16, stateMemory: 2 << 30}, false},
-	} {
-		advice := tc.onnxNeed(3<<30).advice(1<<30, nil)
-		advisesBatches := strings.Contains(advice, "smaller batches")
-		if advisesBatches != tc.helps || strings.Contains(advice, market.NoFlagHelps) == tc.helps {
-			t.Errorf("with batches of %d and a state of %d bytes, the advice is %q", tc.largestBatch, tc.stateMemory, advice)
 		}
 	}
 }

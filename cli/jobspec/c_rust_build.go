@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/project"
 	"idlemesh/cli/term"
 )
@@ -20,22 +21,22 @@ const madeModule = "module.wasm"
 
 // isCOrRust reports whether a directory has no Go files, but something else that can be built.
 func isCOrRust(dir string) bool {
-	return !hasAny(dir, "*.go") && hasAny(dir, "Makefile", "Cargo.toml", "*.c", "*.rs")
+	return !fitting.HasAny(dir, "*.go") && fitting.HasAny(dir, "Makefile", "Cargo.toml", "*.c", "*.rs")
 }
 
 // buildCOrRust builds a directory with its Makefile, with cargo, or else like a new project. A project in Rust has both
 // files, and a Cargo.lock shows that its author has turned to cargo.
 func buildCOrRust(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
 	t.Hint("module", "building "+dir)
-	hasMakefile := hasAny(dir, "Makefile")
+	hasMakefile := fitting.HasAny(dir, "Makefile")
 	switch {
-	case hasAny(dir, "Cargo.toml") && (!hasMakefile || hasAny(dir, "Cargo.lock")):
+	case fitting.HasAny(dir, "Cargo.toml") && (!hasMakefile || fitting.HasAny(dir, "Cargo.lock")):
 		return buildWithCargo(ctx, t, dir)
 	case hasMakefile:
 		return buildWithMake(ctx, t, dir, madeModule)
-	case hasAny(dir, "main.rs"):
+	case fitting.HasAny(dir, "main.rs"):
 		return buildSources(ctx, t, dir, "rust")
-	case hasAny(dir, "*.c"):
+	case fitting.HasAny(dir, "*.c"):
 		return buildSources(ctx, t, dir, "c")
 	}
 	return nil, term.Usage("name the file that has the main function main.rs", "submit: %s has no main.rs", dir)
@@ -60,7 +61,7 @@ func buildWithMake(ctx context.Context, t term.Terminal, dir, target string, fla
 	if err := runBuilder(ctx, t, dir, t.Err, "make", append(flags, "--silent", target)...); err != nil {
 		return nil, err
 	}
-	return readBuilt(resolvePath(dir, target))
+	return readBuilt(fitting.ResolvePath(dir, target))
 }
 
 func buildWithCargo(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {

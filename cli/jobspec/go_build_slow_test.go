@@ -55,7 +55,7 @@ func TestDirectoryWithStepAndEmptyMainBecomesALibrary(t *testing.T) {
 
 // Slow: The runner may have to be compiled.
 func TestRunnerNeedsNoneOfTheChecksThatLoadModuleSkips(t *testing.T) {
-	wasm, err := LoadBundled(t.Context(), term.Terminal{Err: new(bytes.Buffer)}, onnxModule)
+	wasm, err := LoadBundled(t.Context(), term.Terminal{Err: new(bytes.Buffer)}, "onnx")
 	if err != nil {
 		t.Fatal(err)
 	}

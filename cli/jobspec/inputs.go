@@ -7,9 +7,9 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -38,11 +38,13 @@ func setInput(d *Options, s Setting) error {
 		d.Inputs = append(d.Inputs, in) // The Pipe method reads this input's contents from stdin later.
 		return d.TakeStdin()
 	}
-	if namesOutput(s.dir, path) {
-		d.addOutput(name, path)
+	if fitting.NamesOutput(s.dir, path) {
+		j := d.job()
+		j.AddOutput(name, path)
+		d.update(j)
 		return nil
 	}
-	path = resolvePath(s.dir, path)
+	path = fitting.ResolvePath(s.dir, path)
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
@@ -104,14 +106,6 @@ func (d *Options) Pipe(in io.Reader) error {
 		d.Inputs[i].Open = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil }
 	}
 	return nil
-}
-
-// resolvePath returns path, resolved against dir if it is relative.
-func resolvePath(dir, path string) string {
-	if filepath.IsAbs(path) {
-		return filepath.Clean(path)
-	}
-	return filepath.Join(dir, path)
 }
 
 // Rooted makes relative paths in the settings resolve against the working directory.

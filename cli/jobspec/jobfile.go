@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"idlemesh/cli/fetch"
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/humanize"
 )
@@ -186,11 +187,11 @@ func WriteJobFile(w io.Writer, settings []Setting) error {
 func (s Setting) absolute() string {
 	switch {
 	case s.Option == "module" && s.Text != term.StdinName && !fetch.IsURL(s.Text) && !s.isBundled():
-		return resolvePath(s.dir, s.Text)
+		return fitting.ResolvePath(s.dir, s.Text)
 	case s.Option == "input" || s.Option == "secret":
 		k, path, _ := strings.Cut(s.Text, "=")
-		if path != term.StdinName && !(s.Option == "input" && namesOutput(s.dir, path)) {
-			path = resolvePath(s.dir, path)
+		if path != term.StdinName && !(s.Option == "input" && fitting.NamesOutput(s.dir, path)) {
+			path = fitting.ResolvePath(s.dir, path)
 		}
 		return k + "=" + path
 	}

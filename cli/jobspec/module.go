@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/cli/fetch"
 	"idlemesh/cli/internal/bundled"
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/kernellink"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -22,41 +23,16 @@ import (
 // maxModule limits how much is read into memory. The admission scan applies the real size limit.
 const maxModule = 256 << 20
 
-// LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a program in Go, C or
-// Rust, the name of a bundled module, or an ONNX model, which becomes an input of the bundled runner. It rejects a
-// module that a node's admission scan would reject.
-func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
-	path := d.Source.Text
-	name, b, err := "stdin", []byte(nil), error(nil)
-	if path == term.StdinName {
-		if err := d.TakeStdin(); err != nil {
-			return term.Usage("", "submit: module: %v", err)
-		}
-		b, err = term.ReadAll(t.In, maxModule)
-	} else if fetch.IsURL(path) {
-		name, b, err = fetchModule(ctx, t, path)
-	} else if d.Source.isBundled() {
-		name, d.isONNX = path+".wasm", path == onnxModule
-		if !d.hasClass {
-			d.Needs.Class = bundledClass(path)
-		}
-		b, err = LoadBundled(ctx, t, path)
-	} else if isONNX(path) {
-		name, d.isONNX = filepath.Base(path), true
-		if err = d.addModel(t, resolvePath(d.Source.dir, path)); err == nil {
-			b, err = LoadBundled(ctx, t, d.runner())
-		}
-	} else if strings.EqualFold(filepath.Ext(path), ".py") {
-		return term.Usage("the Python package, which runs and trains PyTorch models: docs/python.md",
-			"submit: %s: the mesh runs WebAssembly and model graphs, not Python", filepath.Base(path))
-	} else {
-		path = resolvePath(d.Source.dir, path)
-		name, b, err = readModule(ctx, t, path)
-	}
+// Load sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a program in Go, C or Rust, the
+// name of a bundled module, or a model that the fitter can open. It rejects a module that a node's admission scan would
+// reject. Check and FitTo use the same fitter.
+func (d *Options) Load(ctx context.Context, t term.Terminal, fitter fitting.Fitter) error {
+	d.fitter = fitter
+	name, b, isRunner, err := d.readSource(ctx, t)
 	if err != nil {
 		return err
 	}
-	if d.isONNX && !d.passesStdin { // Validating our own runner would take half of a small submission's time.
+	if isRunner && !d.passesStdin { // Validating our own runner would take half of a small submission's time.
 		d.Name, d.Module = name, b
 		return nil
 	}
@@ -64,7 +40,7 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	if err != nil {
 		return term.Usage("", "submit: %s: %v", name, err)
 	}
-	if err := d.checkInitialMemory(name, m.Memory); err != nil {
+	if err := d.checkInitialMemory(name, m.Memory); err != nil && !isRunner { // The fitter sets its limit.
 		return err
 	}
 	if m.Command && m.Reactor && t.Err != nil { // The dashboard has no stderr.
@@ -88,15 +64,50 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	return nil
 }
 
+// readSource returns the module that d.Source names. The module is a runner if the fitter has chosen it for a model.
+func (d *Options) readSource(ctx context.Context, t term.Terminal) (name string, b []byte, isRunner bool, err error) {
+	source := d.Source.Text
+	if source == term.StdinName {
+		if err := d.TakeStdin(); err != nil {
+			return "", nil, false, term.Usage("", "submit: module: %v", err)
+		}
+		b, err = term.ReadAll(t.In, maxModule)
+		return "stdin", b, false, err
+	}
+	if fetch.IsURL(source) {
+		name, b, err = fetchModule(ctx, t, source)
+		return name, b, false, err
+	}
+	path := fitting.ResolvePath(d.Source.dir, source)
+	j := d.job()
+	runner, err := d.fitter.Open(t, j, path)
+	d.update(j)
+	switch {
+	case err != nil:
+	case j.Bundled != "":
+		name = j.Bundled + ".wasm"
+		b, err = LoadBundled(ctx, t, j.Bundled)
+	case runner != "":
+		name = filepath.Base(source)
+		b, err = LoadBundled(ctx, t, runner)
+	case strings.EqualFold(filepath.Ext(source), ".py"):
+		err = term.Usage("the Python package, which runs and trains PyTorch models: docs/python.md",
+			"submit: %s: the mesh runs WebAssembly and model graphs, not Python", filepath.Base(source))
+	default:
+		name, b, err = readModule(ctx, t, path)
+	}
+	return name, b, runner != "", err
+}
+
 // checkInitialMemory refuses a module that starts with more pages of memory than the job allows. The exit code is that
 // of a task that fails for this reason.
 func (d *Options) checkInitialMemory(name string, pages uint32) error {
 	const pageSize = 64 << 10
 	initial := uint64(pages) * pageSize
-	if d.isONNX || initial <= cmp.Or(d.Limits.Memory, defaultLimit) { // The runner's limit is set later.
+	if initial <= cmp.Or(d.Limits.Memory, fitting.DefaultLimit) {
 		return nil
 	}
-	need, limit := humanize.Sizes(initial, cmp.Or(d.Limits.Memory, defaultLimit))
+	need, limit := humanize.Sizes(initial, cmp.Or(d.Limits.Memory, fitting.DefaultLimit))
 	return &term.Refusal{Status: 1, Next: "a higher --memory", Text: fmt.Sprintf(
 		"submit: %s starts with %s of memory, but the limit is %s; nothing was uploaded", name, need, limit)}
 }
@@ -108,17 +119,6 @@ func linkKernels(module []byte) ([]byte, error) {
 		return nil, term.Usage(refusal.Next, "submit: %v", refusal)
 	}
 	return linked, err
-}
-
-// bundledClass returns the class of the kernels on which a bundled module spends most of its time.
-func bundledClass(name string) record.Class {
-	switch name {
-	case "generate":
-		return record.MemoryBound
-	case "finetune":
-		return record.ComputeBound
-	}
-	return 0
 }
 
 // ModuleForms lists the ways to specify a module, for help and error messages.
@@ -141,9 +141,9 @@ func (s Setting) isBundled() bool {
 	if s.onlyBundled {
 		return true
 	}
-	path := resolvePath(s.dir, s.Text)
-	if isDir(path) {
-		return !hasAny(path, "*.go") && !isCOrRust(path)
+	path := fitting.ResolvePath(s.dir, s.Text)
+	if fitting.IsDir(path) {
+		return !fitting.HasAny(path, "*.go") && !isCOrRust(path)
 	}
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/pool"
@@ -185,7 +186,7 @@ func sizeSetter(at func(*Options) *uint64) func(*Options, Setting) error {
 // memory, so the job would fail there after its work has been paid for.
 func setMaxOutput(d *Options, s Setting) (err error) {
 	d.Limits.Output, err = ParseSize(s.Text)
-	if d.Limits.Output > defaultLimit {
+	if d.Limits.Output > fitting.DefaultLimit {
 		d.Needs.Features |= record.FeatureLargeOutputs
 	}
 	return err

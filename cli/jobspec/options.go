@@ -1,11 +1,13 @@
 // Package jobspec turns submit's flags and job files into a job request.
 //
-// It also loads the job's module, inputs and secrets. An Options value is not safe for concurrent use.
+// It also loads the job's module, inputs and secrets. What a particular module needs is left to a fitting.Fitter.
+// An Options value is not safe for concurrent use.
 package jobspec
 
 import (
 	"strings"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -43,30 +45,24 @@ func (s Setting) key(o option) string {
 // Options is a job request that is being built from settings.
 type Options struct {
 	client.Request
-	Source           Setting      // where the module comes from
-	Fixed            bool         // whether the job is an ONNX graph whose work is known before it runs
-	DeviceMemory     uint64       // the job's peak of device memory in bytes; zero if it is unknown
-	Products         Products     // of an ONNX graph
-	KeepAll          bool         // the dry run must take every checkpoint, because it cannot follow the plan
-	Preview          *Preview     // the samples from which the work is extrapolated; nil if all are metered
-	Exchange         *Exchange    // nil unless the job trains an ONNX model in a pool
-	Warnings         []string     // what the module would ignore; Fit sets it
-	isONNX           bool         // whether the module is the bundled ONNX runner
-	modelMemory      uint64       // device memory that is certain to suffice for an ONNX job, or zero
-	stateMemory      uint64       // the part of DeviceMemory that the variables of a training job take
-	largestBatch     int          // the first dimension of the first input, in the samples that were traced
-	holdsOutputs     bool         // DeviceMemory includes kept checkpoints or returned tensors
-	stateFiles       uint64       // bytes of outputs that an ONNX job with state needs, or zero
-	tensorService    *tensorNeeds // nil unless the job runs the tensor service
-	near             string       // ID prefix of the --near gateway, or nearMe
-	node             string       // ID prefix of --node
-	delegatePrefixes []string     // ID prefixes of the --delegate gateways
-	providerPrefixes []string     // IDs or ID prefixes of --provider
-	auditorPrefixes  []string     // ID prefixes of the --audit keepers
-	hasClass         bool         // whether --class is set
-	public           bool         // whether all inputs are public
-	stdin            bool         // whether stdin is already in use
-	passesStdin      bool         // whether the module reads this command's stdin
+	Source           Setting        // where the module comes from
+	Fixed            bool           // whether the job is an ONNX graph whose work is known before it runs
+	DeviceMemory     uint64         // the job's peak of device memory in bytes; zero if it is unknown
+	Products         Products       // of an ONNX graph
+	KeepAll          bool           // the dry run must take every checkpoint, because it cannot follow the plan
+	Preview          *Preview       // the samples from which the work is extrapolated; nil if all are metered
+	Exchange         *Exchange      // nil unless the job trains an ONNX model in a pool
+	Warnings         []string       // what the module would ignore; FitTo sets it
+	fitter           fitting.Fitter // nil until Load
+	near             string         // ID prefix of the --near gateway, or nearMe
+	node             string         // ID prefix of --node
+	delegatePrefixes []string       // ID prefixes of the --delegate gateways
+	providerPrefixes []string       // IDs or ID prefixes of --provider
+	auditorPrefixes  []string       // ID prefixes of the --audit keepers
+	hasClass         bool           // whether --class is set
+	public           bool           // whether all inputs are public
+	stdin            bool           // whether stdin is already in use
+	passesStdin      bool           // whether the module reads this command's stdin
 
 	outputPaths map[string]string // the inputs that are outputs of earlier jobs, by name
 }

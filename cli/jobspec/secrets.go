@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -31,7 +32,7 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 	case name == "." || name == ".." || strings.ContainsAny(name, "/\\"):
 		return fmt.Errorf("%q: the name must be a single path element", name)
 	}
-	f, err := os.Open(resolvePath(dir, path))
+	f, err := os.Open(fitting.ResolvePath(dir, path))
 	if err != nil {
 		return term.PlainError(err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/jobspec"
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/chattemplate"
@@ -160,7 +160,7 @@ func (t Commands) describe(
 ) (e catalogue.Entry, err error) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	known, isKnown, err := jobspec.ModelToAdd(c.Context, cat, source)
+	known, isKnown, err := modelfit.ModelToAdd(c.Context, cat, source)
 	if err != nil {
 		return e, err
 	}

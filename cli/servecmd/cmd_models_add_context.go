@@ -8,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/jobspec"
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/marketcmd"
 	"idlemesh/ledger/record"
@@ -23,7 +23,7 @@ const shortContext = 4096
 // inheritFlags gives the flags that are not set the values of the catalogue's language model that is being added again,
 // so that changing one setting keeps the others.
 func inheritFlags(c *cli.Context, cat catalogue.Catalogue, source string) error {
-	e, isKnown, err := jobspec.ModelToAdd(c.Context, cat, source)
+	e, isKnown, err := modelfit.ModelToAdd(c.Context, cat, source)
 	if !isKnown || e.Pipeline != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/protocol"
@@ -89,7 +90,7 @@ func (t Commands) newSplitter(c *cli.Context) (s *replica.Splitter, err error) {
 func (t Commands) loadModule(c *cli.Context, job *jobspec.Options) (err error) {
 	if c.IsSet("module") {
 		job.Source.Text = c.String("module")
-		err = jobspec.LoadModule(c.Context, t.Terminal, job)
+		err = job.Load(c.Context, t.Terminal, new(modelfit.Fitter))
 	} else {
 		job.Name = "chat.wasm"
 		job.Module, err = jobspec.LoadBundled(c.Context, t.Terminal, "chat")

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/internal/proctest"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
@@ -28,7 +29,7 @@ func load(t *testing.T, path string) ([]byte, error) {
 	proctest.Need(t, "make", "clang-14", "/usr/bin/rustc")
 	var stderr bytes.Buffer
 	job := jobspec.Options{Source: jobspec.Setting{Text: path}}
-	err := jobspec.LoadModule(t.Context(), term.Terminal{In: bytes.NewReader(nil), Err: &stderr}, &job)
+	err := job.Load(t.Context(), term.Terminal{In: bytes.NewReader(nil), Err: &stderr}, new(modelfit.Fitter))
 	if strings.Contains(stderr.String(), "warning") || strings.Contains(stderr.String(), "error") {
 		t.Errorf("the compiler says:\n%s", &stderr)
 	}

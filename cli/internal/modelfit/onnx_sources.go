@@ -1,4 +1,4 @@
-package jobspec
+package modelfit
 
 import (
 	"encoding/json"
@@ -16,7 +16,7 @@ const maxSourcesBytes = 16 << 20
 
 // takeSources removes job.SourcesFile from the inputs, and returns an unnamed input for each location in it. The list
 // names any of the tenant's files, so it counts only as an explicit input, and never because it lies beside a model.
-func (d *Options) takeSources() (map[string]client.Input, error) {
+func (d *onnxJob) takeSources() (map[string]client.Input, error) {
 	i := slices.IndexFunc(d.Inputs, func(in client.Input) bool { return in.Name == job.SourcesFile })
 	if i < 0 {
 		return nil, nil

@@ -1,13 +1,18 @@
-package jobspec
+package modelfit
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 
+	"idlemesh/cli/internal/fitting"
+	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
+	"idlemesh/sandbox"
 )
 
 // maxSavedBuffers leaves room for the model's own within a task's 65,536 device buffers, files and appended ranges.
@@ -69,7 +74,7 @@ func (o trainingOutputs) deviceMemory() uint64 {
 }
 
 // reserveTraining raises the job's limits for its outputs, and returns an error if no limit would do.
-func (d *Options) reserveTraining(o trainingOutputs, samples int) error {
+func (d *onnxJob) reserveTraining(o trainingOutputs, samples int) error {
 	const (
 		perFile      = 1 << 10   // covers a file's header and its directory entry
 		runnerMemory = 512 << 20 // besides the tensors
@@ -100,8 +105,43 @@ func (d *Options) reserveTraining(o trainingOutputs, samples int) error {
 		size, limit := humanize.Sizes(o.stepTensors, (maxMemory-runnerMemory)/tensorCopies)
 		return fmt.Errorf("a step returns %s of tensors, but the limit is %s; use smaller batches", size, limit)
 	}
-	if memory > defaultLimit {
+	if memory > fitting.DefaultLimit {
 		d.Limits.Memory = max(d.Limits.Memory, memory)
 	}
 	return nil
+}
+
+// reserveOutput raises the job's limit on outputs to hold a state of the given size.
+func (d *onnxJob) reserveOutput(state uint64, samples int) {
+	const perSample, slack = 1 << 10, 32 << 20 // These cover the losses, and the rounding of files to chunks.
+	d.stateFiles = state + perSample*uint64(samples) + slack
+	if d.stateFiles > cmp.Or(d.Limits.Output, fitting.DefaultLimit) {
+		d.Limits.Output = d.stateFiles
+	}
+}
+
+// These are the largest memory of a task, and the bytes of files that its worker can then hold.
+const (
+	maxMemory     = 4 << 30
+	maxFileMemory = (maxMemory + sandbox.WorkerOverhead) / sandbox.FileShare
+)
+
+// reserveFileMemory is for a job without device requests, whose state passes through the worker's memory. It raises the
+// job's memory, so that the job goes only to a node that can save the state. Any other node would fail after the last
+// step, when all the work has been paid for.
+func (d *onnxJob) reserveFileMemory() error {
+	if d.stateFiles > maxFileMemory {
+		size, limit := humanize.Sizes(d.stateFiles, maxFileMemory)
+		return term.Usage("leave out --transcript and --audit any, or ask the operator to run meshctl mesh upgrade",
+			"submit: the states and tensors take %s, but with a transcript or below feature level %d a task can save %s",
+			size, record.LevelState, limit)
+	}
+	d.raiseFileMemory(d.stateFiles)
+	return nil
+}
+
+func (d *onnxJob) raiseFileMemory(files uint64) {
+	if worker := files * sandbox.FileShare; worker > fitting.DefaultLimit+sandbox.WorkerOverhead {
+		d.Limits.Memory = max(d.Limits.Memory, worker-sandbox.WorkerOverhead)
+	}
 }

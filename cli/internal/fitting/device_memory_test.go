@@ -1,4 +1,4 @@
-package jobspec
+package fitting
 
 import (
 	"testing"
@@ -24,7 +24,7 @@ func TestARoughEstimateIsReservedWithAMargin(t *testing.T) {
 		{"nearly fills the largest GPU", 20, 21},
 		{"fits only a CPU", 30, 0},
 	} {
-		if got := reservationFor(c.estimate<<30, offers); got != c.want<<30 {
+		if got := ReservationFor(c.estimate<<30, offers); got != c.want<<30 {
 			t.Errorf("%s: reserved %d MiB, want %d GiB", c.name, got>>20, c.want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestARoughEstimateIsReservedWithAMargin(t *testing.T) {
 func TestGrowthOfAServiceLeavesRoomForADesktop(t *testing.T) {
 	offers := []wire.NodeOffer{{Device: record.Device{Backend: "cuda", VRAM: 24 << 30}}}
 	for _, c := range []struct{ estimate, growth, want uint64 }{{1, 0, 0}, {2, 6, 10}, {16, 30, 21}, {22, 6, 23}} {
-		if got := reservationWithGrowth(c.estimate<<30, c.growth<<30, offers); got != c.want<<30 {
+		if got := ReservationWithGrowth(c.estimate<<30, c.growth<<30, offers); got != c.want<<30 {
 			t.Errorf("%+v: reserved %d MiB", c, got>>20)
 		}
 	}

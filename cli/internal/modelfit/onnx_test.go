@@ -1,14 +1,17 @@
-package jobspec
+package modelfit
 
 import (
 	"strings"
 	"testing"
 
+	"idlemesh/cli/internal/fitting"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/market"
 	"idlemesh/sandbox"
 )
 
 func TestLargeStateRaisesOnlyTheOutputLimit(t *testing.T) {
-	var d Options
+	d := newONNXJob()
 	d.reserveOutput(7<<30, 1000)
 	if d.Limits.Memory != 0 || d.Limits.Output <= 7<<30 {
 		t.Errorf("got the limits %+v", d.Limits)
@@ -16,7 +19,7 @@ func TestLargeStateRaisesOnlyTheOutputLimit(t *testing.T) {
 }
 
 func TestStateWithoutDeviceRequestsGoesOnlyToNodesThatCanSaveIt(t *testing.T) {
-	var d Options
+	d := newONNXJob()
 	reserve := func(state uint64) error {
 		d.reserveOutput(state, 1000)
 		return d.reserveFileMemory()
@@ -27,7 +30,7 @@ func TestStateWithoutDeviceRequestsGoesOnlyToNodesThatCanSaveIt(t *testing.T) {
 	for _, state := range []uint64{400 << 20, 800 << 20, 1100 << 20} {
 		err := reserve(state)
 		files := (d.Limits.Memory + sandbox.WorkerOverhead) / sandbox.FileShare
-		if err != nil || min(files, max(d.Limits.Output, defaultLimit)) <= state || d.Limits.Memory > 4<<30 {
+		if err != nil || min(files, max(d.Limits.Output, fitting.DefaultLimit)) <= state || d.Limits.Memory > 4<<30 {
 			t.Errorf("%d MiB give the limits %+v, %v", state>>20, d.Limits, err)
 		}
 	}
@@ -37,13 +40,13 @@ func TestStateWithoutDeviceRequestsGoesOnlyToNodesThatCanSaveIt(t *testing.T) {
 }
 
 func TestCheckpointsAndTensorsRaiseTheLimitsOrAreRefused(t *testing.T) {
-	var d Options
+	d := newONNXJob()
 	o := trainingOutputs{
 		state: 2 << 30, inFloat32: 2 << 30, onDevice: 2 << 30, variables: 400, kept: 3,
 		tensors: 1 << 30, stepTensors: 256 << 20,
 	}
 	err := d.reserveTraining(o, 1000)
-	if err != nil || d.Limits.Output <= 9<<30 || d.Limits.Memory <= defaultLimit || o.deviceMemory() != 7<<30 {
+	if err != nil || d.Limits.Output <= 9<<30 || d.Limits.Memory <= fitting.DefaultLimit || o.deviceMemory() != 7<<30 {
 		t.Errorf("got the limits %+v, %d bytes on the device, %v", d.Limits, o.deviceMemory(), err)
 	}
 	for _, o := range []trainingOutputs{
@@ -54,3 +57,22 @@ func TestCheckpointsAndTensorsRaiseTheLimitsOrAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallerBatchesAreAdvisedOnlyIfTheyCanHelp(t *testing.T) {
+	for _, tc := range []struct {
+		onnxJob
+		helps bool
+	}{
+		{onnxJob{largestBatch: 16, stateMemory: 800 << 20}, true},
+		{onnxJob{largestBatch: 1, stateMemory: 800 << 20}, false},
+		{onnxJob{largestBatch: 16, stateMemory: 2 << 30}, false},
+	} {
+		advice := tc.onnxNeed(3<<30).Advice(1<<30, nil)
+		advisesBatches := strings.Contains(advice, "smaller batches")
+		if advisesBatches != tc.helps || strings.Contains(advice, market.NoFlagHelps) == tc.helps {
+			t.Errorf("with batches of %d and a state of %d bytes, the advice is %q", tc.largestBatch, tc.stateMemory, advice)
+		}
+	}
+}
+
+func newONNXJob() *onnxJob { return &onnxJob{Job: &fitting.Job{Request: new(client.Request)}} }

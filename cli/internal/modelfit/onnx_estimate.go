@@ -1,12 +1,11 @@
-package jobspec
+package modelfit
 
 import (
 	"slices"
 
-	"idlemesh/gpu/kernel"
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
-	"idlemesh/ledger/record"
 )
 
 // These constants bound the time that an estimate takes.
@@ -14,27 +13,6 @@ const (
 	maxEstimatedRuns = 256 // besides one for each further shape
 	maxShapesForAll  = 4   // most shapes that are traced for every kind of device
 )
-
-// Products describes the matmuls of an ONNX job whose arithmetic its precision selects.
-type Products struct {
-	Precision kernel.Precision
-
-	flop  uint64      // of all kernels in the traced runs
-	large kernel.Cost // of their large products in int8
-}
-
-// Work returns about the nanoseconds that these matmuls take on the reference GPU in each precision, in a job with the
-// given FLOP. Both are zero if the job has none, or if the table of kernels lacks int8.
-func (p Products) Work(gpu kernel.Reference, flop uint64) (inFloat32, inInt8 record.Work) {
-	if p.large.FLOP == 0 || !gpu.Kernels.Has(kernel.GemmRotated) {
-		return 0, 0
-	}
-	inJob := func(picoseconds uint64) record.Work {
-		return record.Work(float64(picoseconds) / 1e3 * float64(flop) / float64(p.flop))
-	}
-	tensorCores := gpu.For(&kernel.Command{Op: kernel.GemmRotated})
-	return inJob(gpu.Picoseconds(kernel.Cost{FLOP: p.large.FLOP})), inJob(tensorCores.Picoseconds(p.large))
-}
 
 // runsToEstimate returns the samples whose traces, in this order, give a session the device memory that all samples
 // would. Its argument has the first sample of the same shapes for each sample. The result is exact unless the shapes
@@ -59,7 +37,7 @@ func runsToEstimate[T comparable](shapes []T) (runs []T, exact bool) {
 }
 
 // estimate traces the samples in order, because one may use the variables that an earlier one has created.
-func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
+func (d *onnxJob) estimate(j *job.Job, shapes []int, problems *problemList) {
 	runs, exact := runsToEstimate(shapes)
 	isUniform := len(runs) == 1
 	if isUniform && j.Model.IsScripted() {
@@ -83,7 +61,7 @@ func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 		if e.State >= outputs.state {
 			outputs = outputsOf(j, e, shapes)
 		}
-		d.Products = Products{flags.Precision, e.Cost.FLOP, e.LargeProducts}
+		d.Products = fitting.NewProducts(flags.Precision, e.Cost.FLOP, e.LargeProducts)
 		d.Fixed = d.Fixed && e.Fixed
 		d.stateMemory, d.largestBatch = outputs.onDevice, e.largestBatch
 		d.DeviceMemory = max(d.DeviceMemory, e.Memory+outputs.deviceMemory())

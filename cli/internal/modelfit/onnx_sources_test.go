@@ -1,4 +1,4 @@
-package jobspec
+package modelfit
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/client"
 )
@@ -27,7 +28,7 @@ func FuzzAcceptedExcerptsAreReadable(f *testing.F) {
 	f.Fuzz(func(t *testing.T, excerpt string) {
 		list := fmt.Sprintf(`[{"excerpts":{"a":%s},"path":%q,"size":128,"modified_unix_ns":%d}]`,
 			excerpt, path, info.ModTime().UnixNano())
-		var d Options
+		d := newONNXJob()
 		d.Inputs = []client.Input{{Name: job.SourcesFile, Open: func() (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader(list)), nil
 		}}}
@@ -36,7 +37,7 @@ func FuzzAcceptedExcerptsAreReadable(f *testing.F) {
 			t.Error("the list of local paths would be uploaded")
 		}
 		for _, in := range inputs {
-			r, err := sectionOf(in.Open)
+			r, err := fitting.SectionOf(in.Open)
 			if err == nil {
 				_, err = io.CopyN(io.Discard, r, in.Source.Size)
 			}

@@ -1,4 +1,4 @@
-package jobspec
+package fitting
 
 import (
 	"context"
@@ -15,17 +15,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A memoryNeed is the device memory without which a job cannot run, and the words for its refusal.
-type memoryNeed struct {
-	bytes uint64
-	what  string
-	// The remedies function lists the changes to the job that could make it fit a device of the given size.
-	remedies func(device uint64) []string
-}
-
 // checkAdvice returns an error if the gateway would refuse a job with the advice to ask for less memory than it needs.
 // The error advises what a node that is large enough would take, or else names the memory.
-func (need memoryNeed) checkAdvice(
+func (need MemoryNeed) checkAdvice(
 	ctx context.Context, cl *client.Client, r client.Request, large record.NodeID, offers []wire.NodeOffer,
 ) error {
 	q, err := cl.Quote(ctx, r)
@@ -46,9 +38,9 @@ func (need memoryNeed) checkAdvice(
 			q.Err.Next += " without --node"
 		}
 	default:
-		q.Err.Next = need.advice(need.bytes, offers)
+		q.Err.Next = need.Advice(need.Bytes, offers)
 	}
-	q.Err.Text = fmt.Sprintf("%s need %s of device memory, and %s", need.what, humanize.Size(need.bytes),
+	q.Err.Text = fmt.Sprintf("%s need %s of device memory, and %s", need.What, humanize.Size(need.Bytes),
 		lowerMemory.ReplaceAllString(q.Err.Text, ""))
 	return fmt.Errorf("submit: %w", q.Err)
 }
@@ -59,31 +51,31 @@ var (
 )
 
 // isAbove reports whether some advice would leave the job with less memory than it needs.
-func (need memoryNeed) isAbove(advice string) bool {
+func (need MemoryNeed) isAbove(advice string) bool {
 	match := minVRAM.FindStringSubmatch(advice)
 	if match == nil {
 		return false
 	}
-	bytes, _ := ParseSize(match[1]) // Without the flag, the size is zero.
-	return bytes < need.bytes
+	bytes, _ := humanize.ParseSize(match[1]) // Without the flag, the size is zero.
+	return bytes < need.Bytes
 }
 
-func (need memoryNeed) refusal(largest record.Device, offers []wire.NodeOffer) error {
-	needed, offered := humanize.Sizes(need.bytes, largest.VRAM)
-	return &term.Refusal{Status: term.Codes[wire.NoMatch], Next: need.advice(largest.VRAM, offers),
+func (need MemoryNeed) refusal(largest record.Device, offers []wire.NodeOffer) error {
+	needed, offered := humanize.Sizes(need.Bytes, largest.VRAM)
+	return &term.Refusal{Status: term.Codes[wire.NoMatch], Next: need.Advice(largest.VRAM, offers),
 		Text: fmt.Sprintf("submit: %s need %s of device memory, but the largest node has %s; nothing was uploaded",
-			need.what, needed, offered)}
+			need.What, needed, offered)}
 }
 
-// advice says what the tenant or a provider can do if the largest device is too small.
-func (need memoryNeed) advice(largest uint64, offers []wire.NodeOffer) string {
+// Advice says what the tenant or a provider can do if the largest device is too small.
+func (need MemoryNeed) Advice(largest uint64, offers []wire.NodeOffer) string {
 	const mebibyte = 1 << 20
-	size := humanize.SizeFlag((need.bytes + mebibyte - 1) / mebibyte * mebibyte)
+	size := humanize.SizeFlag((need.Bytes + mebibyte - 1) / mebibyte * mebibyte)
 	provider := "adding a provider whose device has " + size
 	if slices.ContainsFunc(offers, func(o wire.NodeOffer) bool { return o.Device.Backend == "cpu" }) {
 		provider = "asking the provider of a CPU to use meshctl node run --cpu-memory " + size
 	}
-	if own := need.remedies(largest); len(own) > 0 {
+	if own := need.Remedies(largest); len(own) > 0 {
 		return strings.Join(own, ", ") + ", or " + provider
 	}
 	return provider + "; " + market.NoFlagHelps

@@ -1,4 +1,4 @@
-package jobspec
+package fitting
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 )
 
@@ -37,11 +38,11 @@ func (open reopener) ReadAt(p []byte, offset int64) (int, error) {
 func Files(inputs []client.Input) (files []File, err error) {
 	for _, in := range inputs {
 		if in.Stored != nil {
-			files = append(files, File{in.Name, unreadFile(in.Stored)})
+			files = append(files, File{in.Name, UnreadFile(in.Stored)})
 			continue
 		}
 		if in.Dir == nil {
-			r, err := sectionOf(in.Open)
+			r, err := SectionOf(in.Open)
 			if err != nil {
 				return nil, err
 			}
@@ -52,7 +53,7 @@ func Files(inputs []client.Input) (files []File, err error) {
 			if err != nil || !d.Type().IsRegular() {
 				return err
 			}
-			r, err := sectionOf(func() (io.ReadCloser, error) { return in.Dir.Open(path) })
+			r, err := SectionOf(func() (io.ReadCloser, error) { return in.Dir.Open(path) })
 			files = append(files, File{in.Name + "/" + path, r})
 			return err
 		})
@@ -73,7 +74,8 @@ func FindFile(files []File, path string) (*io.SectionReader, error) {
 	return files[i].SectionReader, nil
 }
 
-func sectionOf(open reopener) (*io.SectionReader, error) {
+// SectionOf returns a reader of the file that open opens. A file that cannot seek is read into memory.
+func SectionOf(open func() (io.ReadCloser, error)) (*io.SectionReader, error) {
 	f, err := open()
 	if err != nil {
 		return nil, err
@@ -81,8 +83,26 @@ func sectionOf(open reopener) (*io.SectionReader, error) {
 	defer f.Close()
 	if s, ok := f.(io.Seeker); ok {
 		size, err := s.Seek(0, io.SeekEnd)
-		return io.NewSectionReader(open, 0, size), err
+		return io.NewSectionReader(reopener(open), 0, size), err
 	}
 	piped, err := io.ReadAll(f)
 	return io.NewSectionReader(bytes.NewReader(piped), 0, int64(len(piped))), err
+}
+
+// UnreadFile stands in for an input that stays on the mesh. It holds zeros, which suffices to meter a model's weights.
+// Until the input is resolved, it is larger than any file.
+func UnreadFile(s *client.Stored) *io.SectionReader {
+	const unknownSize = 1 << 50
+	if s.Blob.Ref == (record.Ref{}) {
+		return io.NewSectionReader(zeros{}, 0, unknownSize)
+	}
+	return io.NewSectionReader(zeros{}, 0, int64(s.Blob.Size))
+}
+
+type zeros struct{}
+
+// ReadAt implements io.ReaderAt.
+func (zeros) ReadAt(p []byte, _ int64) (int, error) {
+	clear(p)
+	return len(p), nil
 }

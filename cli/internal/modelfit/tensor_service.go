@@ -1,4 +1,4 @@
-package jobspec
+package modelfit
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
@@ -13,7 +14,6 @@ import (
 	"idlemesh/gpu/model/onnx/service"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/wire"
 )
 
 const (
@@ -34,33 +34,33 @@ type tensorNeeds struct {
 }
 
 // runner returns the bundled module that runs the job's ONNX model.
-func (d *Options) runner() string {
+func (d *onnxJob) runner() string {
 	if d.Service {
 		return tensorsModule
 	}
 	return onnxModule
 }
 
-func (d *Options) inputIndex(name string) int {
+func (d *onnxJob) inputIndex(name string) int {
 	return slices.IndexFunc(d.Inputs, func(in client.Input) bool { return in.Name == name })
 }
 
-func (d *Options) runsTensorService() bool {
+func (d *onnxJob) runsTensorService() bool {
 	return d.Service && isONNX(d.Name) || d.inputIndex(service.RequestsFile) >= 0
 }
 
 // checkTensorService traces the messages of a job, or the first ones of a service, which are then not uploaded.
-func (d *Options) checkTensorService(t term.Terminal) error {
+func (d *onnxJob) checkTensorService(t term.Terminal) error {
 	if d.Shards > 1 {
 		return term.Usage("leave out --shards and --pool", "submit: the tensor service has one state, and so one task")
 	}
 	d.tensorService = &tensorNeeds{}
-	files, err := Files(d.Inputs)
+	files, err := fitting.Files(d.Inputs)
 	if err != nil {
 		return fmt.Errorf("submit: %w", term.PlainError(err))
 	}
 	open := func(path string) (onnx.File, func(), error) {
-		r, err := FindFile(files, path)
+		r, err := fitting.FindFile(files, path)
 		return onnx.File{SectionReader: r}, func() {}, err
 	}
 	err = d.estimateTensorService(open)
@@ -76,7 +76,7 @@ func (d *Options) checkTensorService(t term.Terminal) error {
 	return nil
 }
 
-func (d *Options) estimateTensorService(open job.Opener) error {
+func (d *onnxJob) estimateTensorService(open job.Opener) error {
 	j, err := job.Open(nil, open)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (d *Options) estimateTensorService(open job.Opener) error {
 	if err == nil {
 		d.tensorService.requests = uint64(requests.Size())
 	}
-	if _, isOnMesh := d.outputPaths[service.HeldFile]; err != nil || isOnMesh {
+	if _, isOnMesh := d.OutputPaths[service.HeldFile]; err != nil || isOnMesh {
 		_, _, err := j.Model.NewDryWorkspace(target)
 		return err
 	}
@@ -99,12 +99,12 @@ func (d *Options) estimateTensorService(open job.Opener) error {
 	e, err := service.EstimateFor(target, j.Model, held, requests)
 	d.tensorService.state, d.tensorService.replies = e.State, e.Replies
 	d.Fixed, d.DeviceMemory = e.Fixed, e.Memory
-	d.Products = Products{flags.Precision, e.Cost.FLOP, e.LargeProducts}
+	d.Products = fitting.NewProducts(flags.Precision, e.Cost.FLOP, e.LargeProducts)
 	return err
 }
 
 // fitTensorService sets the job's limits. Only the first messages are known, so the limits leave room for training.
-func (d *Options) fitTensorService(ctx context.Context, cl *client.Client) error {
+func (d *onnxJob) fitTensorService(ctx context.Context, cl *client.Client) error {
 	if err := d.checkDurability(ctx, cl); err != nil {
 		return err
 	}
@@ -121,31 +121,23 @@ func (d *Options) fitTensorService(ctx context.Context, cl *client.Client) error
 		growth = 0
 	}
 	d.reserveOutput(needs.state+growth+needs.replies+journalAllowance, 0)
-	direct, err := cl.HasDeviceRequests(ctx, d.Request)
+	direct, err := cl.HasDeviceRequests(ctx, *d.Request)
 	if err != nil {
 		return err
 	}
 	if !direct { // The files then pass through the worker's memory, for which a margin would exclude most nodes.
 		d.raiseFileMemory(min(needs.state+needs.replies, maxFileMemory))
 	}
-	probe := d.Request
-	offers, err := fit(ctx, cl, &probe, d.onnxNeed(d.DeviceMemory))
+	probe := *d.Request
+	offers, err := d.onnxNeed(d.DeviceMemory).Reserve(ctx, cl, &probe)
 	if err == nil && d.Needs.VRAM == 0 {
-		d.Needs.VRAM = reservationWithGrowth(d.DeviceMemory, growth, offers)
+		d.Needs.VRAM = fitting.ReservationWithGrowth(d.DeviceMemory, growth, offers)
 	}
 	return err
 }
 
-// reservationWithGrowth is like reservationFor, and adds as much of the growth as leaves an eighth of the largest GPU
-// to other programs. The growth is a guess, for which a job should not wait until a desktop is closed.
-func reservationWithGrowth(estimate, growth uint64, offers []wire.NodeOffer) uint64 {
-	largest := largestGPUOf(offers)
-	most := largest - largest/8
-	return max(reservationFor(estimate, offers), min(reservationFor(min(estimate+growth, most), offers), most))
-}
-
 // checkDurability refuses a service with the code on which the Python package falls back to a chain of jobs.
-func (d *Options) checkDurability(ctx context.Context, cl *client.Client) error {
+func (d *onnxJob) checkDurability(ctx context.Context, cl *client.Client) error {
 	if !d.Service {
 		return nil
 	}

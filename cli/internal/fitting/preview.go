@@ -1,13 +1,10 @@
-package jobspec
+package fitting
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 	"strconv"
 	"strings"
-
-	"idlemesh/gpu/model/onnx/job"
 )
 
 // These constants bound the time that the dry run of a training job takes. The first sample of a shape is traced,
@@ -25,9 +22,9 @@ type Preview struct {
 	others    int // the tasks besides the first, each of which loads and traces the model too
 }
 
-// previewOf returns evenly spaced quantiles of the samples by size, or nil if all should be metered. Its arguments are
-// the results of checkSamples.
-func previewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
+// PreviewOf returns evenly spaced quantiles of the samples by size, or nil if all should be metered. For each sample,
+// shapes has the position of the first one with the same shapes. The map has the number of elements of those.
+func PreviewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
 	count := previewSamples
 	if len(sizes) > previewShapes {
 		count = previewShapes
@@ -38,8 +35,8 @@ func previewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
 	return quantiles(count, shapes, sizes)
 }
 
-// previewOfScripts is like previewOf for a scripted model, of whose samples each has many steps.
-func previewOfScripts(shapes []int, sizes map[int]int, tasks int) *Preview {
+// PreviewOfScripts is like PreviewOf for a scripted model, of whose samples each has many steps.
+func PreviewOfScripts(shapes []int, sizes map[int]int, tasks int) *Preview {
 	count := previewShapes
 	if len(sizes) == 1 {
 		count = 1
@@ -50,6 +47,9 @@ func previewOfScripts(shapes []int, sizes map[int]int, tasks int) *Preview {
 	}
 	return p
 }
+
+// PreviewAt returns a preview of the samples at some positions.
+func PreviewAt(positions ...int) Preview { return Preview{positions: positions} }
 
 func quantiles(count int, shapes []int, sizes map[int]int) *Preview {
 	if len(shapes) <= previewSaving*count {
@@ -89,10 +89,4 @@ type Exchange struct {
 	Bytes uint64 // that each rank sends and receives in a step
 	// Step holds a sample of rank 0 and an update, which together make any other rank take one step without a batch.
 	Step Preview
-}
-
-func exchangeOf(d *job.Division) *Exchange {
-	e := &Exchange{Steps: bytes.Count(d.Owners, []byte{job.EveryRank})}
-	e.Step.positions = []int{0, max(slices.Index(d.Owners, job.EveryRank), 0)}
-	return e
 }

@@ -1,0 +1,66 @@
+// Package modelfit fits the jobs of the bundled modules that run models: ONNX graphs, the tensor service and language
+// models.
+//
+// Package fitting defines the term. A Fitter serves one job, and is not safe for concurrent use.
+package modelfit
+
+import (
+	"context"
+
+	"idlemesh/cli/internal/fitting"
+	"idlemesh/cli/term"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/preflight"
+)
+
+// A Fitter implements fitting.Fitter. The zero value is ready to use.
+type Fitter struct {
+	onnx *onnxJob // nil unless the job's module is the bundled ONNX runner
+}
+
+// Open implements fitting.Fitter.
+func (f *Fitter) Open(t term.Terminal, j *fitting.Job, path string) (runner string, _ error) {
+	if j.Bundled != "" && !j.HasClass {
+		j.Needs.Class = bundledClass(j.Bundled)
+	}
+	switch {
+	case j.Bundled == onnxModule:
+		f.onnx = &onnxJob{Job: j}
+		return onnxModule, nil
+	case j.Bundled == "" && isONNX(path):
+		f.onnx = &onnxJob{Job: j}
+		return f.onnx.runner(), f.onnx.addModel(t, path)
+	}
+	return "", nil
+}
+
+// Check implements fitting.Fitter. A language model is examined only in Fit, because the mesh decides its kernels.
+func (f *Fitter) Check(t term.Terminal, j *fitting.Job) error {
+	if f.onnx == nil {
+		return nil
+	}
+	f.onnx.Job = j
+	return f.onnx.check(t)
+}
+
+// Fit implements fitting.Fitter.
+func (f *Fitter) Fit(ctx context.Context, cl *client.Client, j *fitting.Job) error {
+	if f.onnx != nil {
+		f.onnx.Job = j
+		j.Warnings, _ = preflight.Ignored(onnxModule, j.Request)
+		return f.onnx.fit(ctx, cl)
+	}
+	if j.Bundled != "" {
+		if err := preflight.CheckArguments(j.Bundled, j.Args); err != nil {
+			return term.Usage("meshctl submit "+j.Bundled+" -- -help", "submit: %s", term.Clean(err.Error()))
+		}
+		j.Warnings, _ = preflight.Ignored(j.Bundled, j.Request)
+	}
+	asked := j.Needs.VRAM
+	warnings, err := FitLanguageModel(ctx, cl, j.Request)
+	j.Warnings = append(j.Warnings, warnings...)
+	if j.Needs.VRAM > asked {
+		j.DeviceMemory = j.Needs.VRAM
+	}
+	return err
+}
