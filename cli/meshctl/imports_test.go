@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -23,7 +24,100 @@ const (
 
 // layers lists the top-level directories. A package may import only from its own directory and from directories later
 // in this list.
-var layers = []string{examples, "cli", "mesh", "sandbox", "gpu", "ledger"}
+var layers = []string{"cli", examples, "mesh", "sandbox", "gpu", "ledger"}
+
+// A group is a kind of code. A package may import only from its own group and from earlier ones.
+type group int
+
+const (
+	core group = iota
+	guests
+	applications
+)
+
+var groupTitles = [...]string{core: "The core", guests: "Code that runs in guests", applications: "Applications"}
+
+// groups assigns packages to groups. A pattern is a package, or ends with a slash and covers all packages below a
+// directory. The longest match wins. Any other package belongs to the core, whose rule is the strictest.
+var groups = map[string]group{
+	examples + "/":         guests,
+	"gpu/array":            guests,
+	"gpu/array/":           guests,
+	"gpu/internal/runner/": guests,
+	"gpu/model/":           guests,
+	// Like gpu/kernel and sandbox/guest, these define what hosts and guests agree on.
+	"gpu/internal/runner/contract": core,
+	"gpu/model/onnx/message":       core,
+
+	"mesh/serving/":          applications,
+	"cli/internal/exchange":  applications,
+	"cli/internal/exchange/": applications,
+	"cli/internal/filebatch": applications,
+	"cli/internal/httpflags": applications,
+	"cli/internal/modelfit":  applications,
+	"cli/servecmd":           applications,
+	// These offer or describe an application beside the core.
+	"cli":                     applications,
+	"cli/dashboard":           applications,
+	"cli/internal/ledgerview": applications,
+	"cli/internal/pricing":    applications,
+	"cli/ledgercmd":           applications,
+	"cli/marketcmd":           applications,
+	"cli/meshctl":             applications,
+	"cli/nodeweb":             applications,
+	// These test devices with models.
+	"cli/internal/devicetest": applications,
+	"gpu/internal/tasktest":   applications,
+}
+
+func groupOf(name string) group {
+	if g, ok := groups[name]; ok {
+		return g
+	}
+	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
+		if g, ok := groups[dir+"/"]; ok {
+			return g
+		}
+	}
+	return core
+}
+
+// importError returns the rule that forbids one package to import another, or "".
+func importError(name, dep string) string {
+	own, other := slices.Index(layers, layerOf(name)), slices.Index(layers, layerOf(dep))
+	if groupOf(name) == guests { // A guest runs on top of the sandbox, wherever its source is.
+		own = min(own, slices.Index(layers, "sandbox"))
+	}
+	switch {
+	case groupOf(dep) > groupOf(name):
+		return fmt.Sprintf("%q may not import %q", groupTitles[groupOf(name)], groupTitles[groupOf(dep)])
+	case other < own:
+		return "it is in a higher layer"
+	case strings.HasPrefix(dep, examples+"/") && layerOf(name) != examples:
+		return "it is an example"
+	}
+	return ""
+}
+
+func TestImportErrors(t *testing.T) {
+	for edge, isAllowed := range map[string]bool{
+		"cli/jobspec gpu/model/onnx":           false,
+		"cli/jobspec mesh/serving/preflight":   false,
+		"mesh/node mesh/serving/web":           false,
+		"wasm-examples/chat mesh/serving/web":  false,
+		"gpu/cpu sandbox/guest":                false,
+		"gpu/array mesh/client":                false,
+		"cli wasm-examples/hello":              false,
+		"gpu/array sandbox/guest":              true,
+		"cli/internal/bundled wasm-examples":   true,
+		"cli/internal/modelfit gpu/model/onnx": true,
+	} {
+		name, dep, _ := strings.Cut(edge, " ")
+		if why := importError(name, dep); (why == "") != isAllowed {
+			t.Errorf("%s imports %s: got the error %q", name, dep, why)
+		}
+	}
+}
 
 // forbidden lists the packages that a package must not depend on, even indirectly.
 var forbidden = map[string][]string{
@@ -100,13 +194,10 @@ func TestImportRules(t *testing.T) {
 			t.Errorf("%s has %d package comments, want 1", name, len(p.docs))
 		}
 		for _, dep := range graph.dependencies(name) {
-			switch {
-			case graph[dep] == nil:
+			if graph[dep] == nil {
 				t.Errorf("%s imports the deprecated package %s", name, dep)
-			case dep == examples: // This package only embeds the sources of the examples.
-			case name == "gpu/array" && dep == "sandbox/guest": // Both run inside a module, above the sandbox.
-			case slices.Index(layers, layerOf(dep)) < slices.Index(layers, layerOf(name)):
-				t.Errorf("%s imports %s from a higher layer", name, dep)
+			} else if why := importError(name, dep); why != "" {
+				t.Errorf("%s imports %s, but %s", name, dep, why)
 			}
 		}
 		for _, target := range forbidden[name] {
@@ -166,28 +257,13 @@ func TestPackageMap(t *testing.T) {
 	const path, begin, end = repoRoot + "/docs/architecture.md", "<!-- package map -->\n", "<!-- end of package map -->"
 	graph := loadImportGraph(t)
 	var text strings.Builder
-	for _, layer := range layers[1:] {
-		var rows string
-		var below []string
-		for _, name := range slices.Sorted(maps.Keys(graph)) {
-			if layerOf(name) != layer {
-				continue
-			}
-			words := strings.Fields(new(doc.Package).Synopsis(strings.Join(graph[name].docs, "")))
-			summary := strings.Join(words[min(2, len(words)):], " ") // The first two words are "Package NAME".
-			rows += fmt.Sprintf("- `%s` %s\n", name, summary)
-			for _, dep := range graph.dependencies(name) {
-				if top := layerOf(dep); top != layer && !slices.Contains(below, top) {
-					below = append(below, top)
-				}
+	for g, title := range groupTitles {
+		fmt.Fprintf(&text, "\n### %s\n", title)
+		for _, layer := range layers {
+			if rows := graph.summaries(group(g), layer); rows != "" && layer != examples {
+				fmt.Fprintf(&text, "\n#### In `%s`\n\n%s", layer, rows)
 			}
 		}
-		fmt.Fprintf(&text, "\n### %s\n\n", layer)
-		slices.Sort(below)
-		if len(below) > 0 {
-			fmt.Fprintf(&text, "Imports from `%s`.\n\n", strings.Join(below, "`, `"))
-		}
-		text.WriteString(rows)
 	}
 	page, err := os.ReadFile(path)
 	before, rest, _ := strings.Cut(string(page), begin)
@@ -196,6 +272,18 @@ func TestPackageMap(t *testing.T) {
 		t.Fatalf("%s has no package map markers (read error: %v)", path, err)
 	}
 	checkGenerated(t, path, before+begin+text.String()+"\n"+end+after)
+}
+
+// summaries lists the packages of a group in one top-level directory, each with the first sentence of its comment.
+func (g importGraph) summaries(of group, layer string) (rows string) {
+	for _, name := range slices.Sorted(maps.Keys(g)) {
+		if groupOf(name) == of && layerOf(name) == layer {
+			words := strings.Fields(new(doc.Package).Synopsis(strings.Join(g[name].docs, "")))
+			summary := strings.Join(words[min(2, len(words)):], " ") // The first two words are "Package NAME".
+			rows += fmt.Sprintf("- `%s` %s\n", name, summary)
+		}
+	}
+	return rows
 }
 
 // loadImportGraph builds the import graph by parsing the source files. Compared with running go list, this finds
