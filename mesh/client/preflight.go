@@ -75,7 +75,15 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 	for _, b := range q.Blobs {
 		f.Upload += b.Size
 	}
-	rep, err := wire.CallAny(ctx, c.picker, ids, wire.Preflight, q)
+	rpc := wire.Preflight
+	if r.Pool {
+		rpc = wire.PreflightPool
+	}
+	rep, err := wire.CallAny(ctx, c.picker, ids, rpc, q)
+	if r.Pool && wire.IsUnknownRPC(err) {
+		rpc = wire.Preflight
+		rep, err = wire.CallAny(ctx, c.picker, ids, rpc, q)
+	}
 	switch {
 	case wire.IsUnknownRPC(err): // An older gateway refuses the job only after the upload.
 	case err != nil:
@@ -84,7 +92,7 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 		f.Upload, f.Room = rep.Upload, rep.Room
 	}
 	// A job that never goes to the open market waits for the tenant's own nodes, however long that takes.
-	if e := rep.Err; e != nil && (e.Code != wire.NoMatch || r.Overflow >= 0 && !c.fitsElsewhere(ctx, ids, q)) {
+	if e := rep.Err; e != nil && (e.Code != wire.NoMatch || r.Overflow >= 0 && !c.fitsElsewhere(ctx, ids, rpc, q)) {
 		f.Refusal = e
 	}
 	f.Refusal = cmp.Or(c.checkBalance(ctx, quote.Terms.MaxTotal), f.Refusal,
@@ -139,14 +147,17 @@ func (c *Client) Declines(
 }
 
 // fitsElsewhere reports whether a gateway other than the first has a provider for the job, and so could be handed it.
-func (c *Client) fitsElsewhere(ctx context.Context, ids []record.NodeID, q wire.PreflightRequest) bool {
+func (c *Client) fitsElsewhere(
+	ctx context.Context, ids []record.NodeID, rpc wire.RPC[wire.PreflightRequest, wire.PreflightReply],
+	q wire.PreflightRequest,
+) bool {
 	if q.Quote.Terms.Needs.MaxRTT > 0 {
 		return false
 	}
 	return slices.ContainsFunc(slices.DeleteFunc(c.picker.Order(ids)[1:], c.picker.Down), func(id record.NodeID) bool {
 		var rep wire.PreflightReply
 		err := c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) (err error) {
-			rep, err = wire.Call(ctx, c.endpoint, id, wire.Preflight, q)
+			rep, err = wire.Call(ctx, c.endpoint, id, rpc, q)
 			return err
 		})
 		return wire.IsUnknownRPC(err) || err == nil && (rep.Err == nil || rep.Err.Code != wire.NoMatch)

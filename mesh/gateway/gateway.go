@@ -171,6 +171,7 @@ func New(c Config) (*Gateway, error) {
 func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Submit, g.submit)
 	wire.Handle(m, wire.Preflight, g.preflight)
+	wire.Handle(m, wire.PreflightPool, g.preflightPool)
 	wire.Handle(m, wire.Checkable, g.checkable)
 	wire.Handle(m, wire.CheckLimit, g.checkLimit)
 	wire.HandleStream(m, wire.Watch, g.watch)

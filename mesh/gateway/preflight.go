@@ -28,3 +28,14 @@ func (g *Gateway) preflight(
 	}
 	return rep, err
 }
+
+// preflightPool is like preflight, and also refuses a pool for which there are too few providers.
+func (g *Gateway) preflightPool(
+	ctx context.Context, c wire.Caller, q wire.PreflightRequest,
+) (wire.PreflightReply, error) {
+	rep, err := g.preflight(ctx, c, q)
+	if err == nil && rep.Err == nil {
+		rep.Err, err = g.fleet.PreflightPool(ctx, c.ID, q)
+	}
+	return rep, err
+}

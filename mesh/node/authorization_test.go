@@ -216,6 +216,7 @@ func everyRPC(
 		rpcCallOf(wire.Ping, wire.Echo{}),
 		rpcCallOf(wire.Checkable, wire.CheckableRequest{}),
 		rpcCallOf(wire.Preflight, wire.PreflightRequest{}),
+		rpcCallOf(wire.PreflightPool, wire.PreflightRequest{}),
 		rpcCallOf(wire.Prove, wire.ProveRequest{}),
 		rpcCallOf(wire.Proxied, wire.ProxyRequest{}),
 		rpcCallOf(wire.Proxy, wire.ProxyRequest{}),

@@ -177,6 +177,8 @@ var (
 	// Gateway RPCs. They concern only the caller's own quota and uploads.
 	Preflight = RPC[PreflightRequest, PreflightReply]{"preflight", Anyone}
 	Abandon   = RPC[AbandonRequest, Ack]{"abandon", Anyone}
+	// PreflightPool is like Preflight for a job whose tasks must all start together. Its terms do not show that.
+	PreflightPool = RPC[PreflightRequest, PreflightReply]{"preflight-pool", Anyone}
 	// Checkable is a gateway's decision whether a job's results could be checked. It needs record.LevelDelivery.
 	Checkable = RPC[CheckableRequest, CheckableReply]{"checkable", Anyone}
 	// CheckLimit has a gateway say up to which size it can have a job's tasks checked.

@@ -8,6 +8,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -46,6 +47,31 @@ func (u *quoter) preflight(ctx context.Context, tenant record.NodeID, q wire.Pre
 			return refusal, nil
 		}
 		if !delay.Sleep(ctx, preflightPoll) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// PreflightPool returns a NoMatch error as its first result if some providers fit a pool, but fewer than it has tasks.
+// It leaves a pool whose tasks may share nodes to the auction.
+func (f *Service) PreflightPool(
+	ctx context.Context, tenant record.NodeID, q wire.PreflightRequest,
+) (*wire.Error, error) {
+	t, err := f.quotes.quotedTask(ctx, q.Quote)
+	if err != nil || t.SharesNodes() {
+		return nil, err
+	}
+	for {
+		p, _ := f.quotes.book.prospectFor(tenant, t)
+		size, fit := int(q.Quote.Terms.Shards), len(p.Nodes)
+		isFinal := p.Final || !q.Wait
+		switch {
+		case fit >= size, fit == 0 && isFinal:
+			return nil, nil
+		case isFinal:
+			return &wire.Error{Code: wire.NoMatch, Next: market.SmallerPool(fit),
+				Text: fmt.Sprintf("a pool of %d wants as many nodes, and only %d would fit", size, fit)}, nil
+		case !delay.Sleep(ctx, preflightPoll):
 			return nil, ctx.Err()
 		}
 	}
