@@ -1,7 +1,7 @@
 """Checks this directory's programs against their twins in NumPy, and compares their times: compare.py MESHCTL
 
-Both sides alternate for three rounds, each in a new process, and the medians count. A job's time is its task's, less
-that of an empty task. Both times include reading the inputs.
+Both sides alternate for five rounds, each in a new process, and the medians count. A job's time is its task's, less
+the least that an empty task takes. Both times include reading the inputs.
 """
 import concurrent.futures
 import json
@@ -16,7 +16,7 @@ import time
 import numpy as np
 import twins
 
-ROUNDS = 3
+ROUNDS = 5
 # Rounding changes a few pixels of the fractal's edge, and the two sides of ising draw different random numbers.
 TOLERANCES = {"mandelbrot": 1e-2, "ising": 1e-2}
 
@@ -35,10 +35,9 @@ def run_twin(name: str) -> tuple[float, np.ndarray]:
     return time.perf_counter() - start, np.asarray(result, float)
 
 
-def compare(meshctl: pathlib.Path, name: str) -> float:
+def compare(meshctl: pathlib.Path, name: str, empty: float) -> float:
     ours, theirs = [], []
     for _ in range(ROUNDS):
-        empty = run_job(meshctl, "empty")
         ours.append(run_job(meshctl, name) - empty)
         with concurrent.futures.ProcessPoolExecutor(1) as process:
             seconds, want = process.submit(run_twin, name).result()
@@ -46,7 +45,7 @@ def compare(meshctl: pathlib.Path, name: str) -> float:
     error = np.linalg.norm(np.nan_to_num(np.load("out/r.npy")) - np.nan_to_num(want))
     if not error <= TOLERANCES.get(name, 1e-4) * np.linalg.norm(np.nan_to_num(want)):
         sys.exit(f"{name} differs from NumPy by {error}")
-    job, numpy = max(statistics.median(ours), 0.001), statistics.median(theirs)
+    job, numpy = statistics.median(ours), statistics.median(theirs)
     print(f"{name}: {job:.3f} s, NumPy {numpy:.3f} s, ratio {numpy / job:.2f}", flush=True)
     return numpy / job
 
@@ -57,7 +56,8 @@ def main() -> None:
         os.chdir(directory)
         os.mkdir("data")
         twins.make_inputs()
-        ratios = [compare(meshctl, name) for name in twins.PROGRAMS]
+        empty = min(run_job(meshctl, "empty") for _ in range(2 * ROUNDS))
+        ratios = [compare(meshctl, name, empty) for name in twins.PROGRAMS]
     print(f"geometric mean {statistics.geometric_mean(ratios):.2f}, least {min(ratios):.2f}")
 
 
