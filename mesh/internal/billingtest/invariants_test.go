@@ -59,7 +59,9 @@ func (w *world) assertPaidOnlyIfRecomputed(l *lease) {
 	case !l.drawn || l.paid == 0 || l.isRefunded():
 	case result == record.CheckSkipped:
 		w.assertNobodyCouldCheck(l)
-	case result != record.CheckSkipped && w.isSurelyWrong(l):
+	case w.isSurelyWrong(l) && w.billsOnlyItsInterruptedCall(l):
+		w.excuseAs("wrong but paid: one call was interrupted, and its result was never used")
+	case w.isSurelyWrong(l):
 		w.t.Errorf("a wrong lease is paid after its check: %s", w.describe(l))
 	case result == record.CheckTainted:
 		w.excuseAs("paid as tainted: an earlier lease or another rank was wrong")
