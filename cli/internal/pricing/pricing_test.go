@@ -43,8 +43,9 @@ func TestAdviceInANewMeshIsTheDefaultFloor(t *testing.T) {
 func TestSetupNodeAndDocsAgreeOnTheHighestFloor(t *testing.T) {
 	p := record.DefaultParams()
 	o := wire.Offer{Device: record.Device{Speed: 1000}, Ask: Advise(1000, record.LevelBilling, p, nil, nil).Highest}
-	if doc, err := os.ReadFile("../../../docs/provider.md"); !strings.Contains(string(doc), humanize.Credits(o.Ask)) {
-		t.Errorf("provider.md does not name %v: %v", o.Ask, err)
+	doc, err := os.ReadFile("../../../docs/reference/prices.md")
+	if !strings.Contains(string(doc), humanize.Credits(o.Ask)) {
+		t.Errorf("prices.md does not name %v: %v", o.Ask, err)
 	}
 	for _, want := range []bool{false, true} {
 		if term.TooExpensive(o, p.Reserve) != want {
