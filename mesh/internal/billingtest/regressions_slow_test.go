@@ -28,6 +28,8 @@ func TestSchedulesThatHaveFailed(t *testing.T) {
 		20215,  // The only checker says that it is idle, and turns away every request.
 		20290,  // The only checker has never had a lease, and must upload the operands of a wrong call.
 		100430, // A lease starts again after a shutdown, and is interrupted before it has reached its earlier snapshot.
+		101033, // A cheat is interrupted in its first call.
+		200108, // A lost rank's provider is among the checkers that could repeat its messages.
 	} {
 		playSeed(t, seed, coverage{})
 	}

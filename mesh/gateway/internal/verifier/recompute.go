@@ -126,7 +126,7 @@ func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *reco
 	if c.own.refutes() { // The verdict may be a fine, which no checker's word can justify.
 		again = v.runHere(ctx, c, part)
 	} else {
-		again = v.runAnywhere(ctx, c, part)
+		again = v.runAnywhere(ctx, c, part, c.entry.Provider)
 	}
 	switch {
 	case again.err != nil && c.due == 0: // The check has no other round.
@@ -153,15 +153,23 @@ func (v *Service) askProvider(ctx context.Context, c *checkCase) *recomputation 
 	return r
 }
 
-// runAnywhere runs a further part of a case on one of its checkers, on a new one, or else on the gateway's CPU.
-func (v *Service) runAnywhere(ctx context.Context, c *checkCase, part check.Part) *recomputation {
+// runAnywhere runs a further part of a case on one of its checkers, on a new one, or else on the gateway's CPU. The
+// part repeats the work of a provider, of which the checker must be independent.
+func (v *Service) runAnywhere(
+	ctx context.Context, c *checkCase, part check.Part, provider record.NodeID,
+) *recomputation {
 	var checkers []fleet.Checker
 	for _, o := range c.opinions {
 		if o.answered() && v.MayCheck(o.node) && !slices.Contains(c.incapable, deviceOf(o.Checker)) {
 			checkers = append(checkers, o.Checker)
 		}
 	}
+	independent := v.providers.Checkers(c.Job, provider)
 	for _, checker := range append(checkers, v.hireCheckers(ctx, c)...) {
+		isSame := func(x fleet.Checker) bool { return deviceOf(x) == deviceOf(checker) }
+		if provider != c.entry.Provider && !slices.ContainsFunc(independent, isSame) {
+			continue
+		}
 		r := runPart(ctx, part, v.on(c, checker))
 		if r.err == nil {
 			return r
