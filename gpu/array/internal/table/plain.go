@@ -1,8 +1,8 @@
 package table
 
 // Most rows of a large table are plain: they have only numbers such as -1.5e3, with one separator between them. This
-// file converts such a row in one pass over its bytes, ten times as fast as the general path. It leaves any other row
-// to that path, so it needs to know neither the other forms nor the errors.
+// file converts such a row in one pass over its bytes, for a seventh of the general path's fuel. It leaves any other
+// row to that path, so it needs to know neither the other forms nor the errors.
 
 // traits are the properties of a number that the first pass takes note of.
 type traits uint8
