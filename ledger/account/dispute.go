@@ -40,6 +40,8 @@ type Dispute struct {
 	Deadline record.Millis  `cbor:"9,keyasint"`
 	Answered bool           `cbor:"10,keyasint,omitempty"`
 	Verdict  record.Verdict `cbor:"11,keyasint,omitempty"` // zero while the dispute is open
+	// Withheld is the pay that the lease's check would have released while the dispute was open.
+	Withheld record.Amount `cbor:"12,keyasint,omitempty"`
 }
 
 // challengeDeadline returns the time until which a payout can be challenged. A challenge is possible while the
@@ -80,7 +82,7 @@ func challenge(t entryContext, c record.Challenge) (Effects, error) {
 		return Effects{}, err
 	}
 	d = Dispute{Challenger: t.account, Deposit: max(l.Paid, t.Mesh().Params.Challenge), Deadline: c.Deadline}
-	if err := d.assess(t, l); err != nil {
+	if err := d.assess(t, c.Lease, l); err != nil {
 		return Effects{}, err
 	}
 	f := leaseEffects(c.Lease, l, job)
@@ -131,7 +133,7 @@ func leaseEffects(ref record.Ref, l Lease, job Job) Effects {
 
 // assess computes the fine, and how much of the disputed payout can be frozen in the provider's accounts. The fine
 // never exceeds the payout, so that a single job cannot cost a provider its whole bond.
-func (d *Dispute) assess(t entryContext, l Lease) (err error) {
+func (d *Dispute) assess(t entryContext, ref record.Ref, l Lease) (err error) {
 	if d.Provider, err = AccountOf(t, l.account()); err != nil {
 		return err
 	}
@@ -149,6 +151,10 @@ func (d *Dispute) assess(t entryContext, l Lease) (err error) {
 	if mine == theirs || mine == d.Payee {
 		return rejectf(ErrAuthor, "cannot challenge a lease within the same owner group")
 	}
+	spared, err := payOfOtherDraws(t, ref, d.Provider)
+	if err != nil {
+		return err
+	}
 	left := l.Paid
 	for _, x := range [...]struct {
 		from ID
@@ -158,13 +164,33 @@ func (d *Dispute) assess(t entryContext, l Lease) (err error) {
 		if err != nil {
 			return err
 		}
-		*x.part = min(left, b.Free())
+		free := b.Free()
+		if x.from.Kind == Holdback {
+			free -= min(free, spared)
+		}
+		*x.part = min(left, free)
 		left -= *x.part
 		if x.from.Kind == Stake {
 			d.Fine = min(share(b.Free()-d.Bond, t.Mesh().Params.Slash), l.Paid)
 		}
 	}
 	return nil
+}
+
+// payOfOtherDraws returns the part of an account's holdback that awaits the checks of other leases than the given one.
+// From LevelTeam on, a challenge spares it, so that each verdict can release or refund it.
+func payOfOtherDraws(t entryContext, lease record.Ref, of record.NodeID) (record.Amount, error) {
+	level, errLevel := levelOf(t)
+	own, errOwn := drawOf(t, lease)
+	open, errOpen := openDrawsOf(t, of)
+	if err := cmp.Or(errLevel, errOwn, errOpen); err != nil || level < record.LevelTeam {
+		return 0, err
+	}
+	held := open.Sum().Held
+	if own.IsOpen() {
+		held -= min(held, own.Held)
+	}
+	return held, nil
 }
 
 // freeze puts the disputed amounts on hold or releases them, depending on whether the Move is Reserve or Release.
@@ -257,8 +283,13 @@ func resolve(t entryContext, e record.Entry) (Effects, error) {
 	case record.Dismissed:
 		f.move(Post, ID{Tenant, d.Challenger}, ID{Provider, d.Payee}, d.Deposit)
 	}
-	if r.Verdict != record.Upheld && l.Checked.Refunds() {
+	switch {
+	case r.Verdict == record.Upheld:
+	case l.Checked.Refunds():
 		err = f.refundAfterDispute(t, r.Lease, d, job)
+	default:
+		l.Withheld = d.Withheld
+		err = f.releaseWithheld(f.pending(t), l)
 	}
 	return f, err
 }

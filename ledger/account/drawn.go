@@ -168,7 +168,23 @@ func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
 		return f.endLegacyCheck(t, l)
 	}
 	d.Ended = true
-	return cmp.Or(f.setDraw(t, l, d), f.releaseWithheld(t, l))
+	return cmp.Or(f.setDraw(t, l, d), f.releaseUnlessDisputed(t, l))
+}
+
+// releaseUnlessDisputed is like releaseWithheld. From LevelTeam on, it leaves pay that a challenge has frozen to the
+// end of that dispute.
+func (f *Effects) releaseUnlessDisputed(t entryContext, l Lease) error {
+	var d Dispute
+	level, err := levelOf(t)
+	if err = cmp.Or(err, t.Fact(Name{FactDispute, f.Lease}, &d)); err != nil {
+		return err
+	}
+	if level < record.LevelTeam || d.Deadline == 0 || d.Verdict != 0 {
+		return f.releaseWithheld(t, l)
+	}
+	d.Withheld = l.Withheld
+	f.setFact(FactDispute, f.Lease, d)
+	return nil
 }
 
 // releaseWithheld pays out what was withheld until a lease's check, unless the result is refunded.

@@ -125,16 +125,56 @@ func TestCheckOfPartsEarnsTheirShareOfThePrice(t *testing.T) {
 	}
 }
 
-func TestFineSparesThePayOfOtherDraws(t *testing.T) {
-	c := newDraw(t)
+// drawSecondTask settles the job's second task like its first.
+func (c checkedJob) drawSecondTask(t *testing.T) checkedJob {
+	t.Helper()
 	l, bid := leaseAndBid(c.job)
 	l.Shard = 1
 	leased := lease(l, bid)
 	r, v := result(*leased.Lease)
 	settled := settle(r, v, false)
 	settled.Settle.Drawn = true
-	second := checkedJob{c.memState, c.job, leased.Lease.Ref()}
-	runSteps(t, c.memState, step{"lease", now, gateway, leased, nil}, step{"settle", now, gateway, settled, nil},
+	runSteps(t, c.memState, step{"lease", now, gateway, leased, nil}, step{"settle", now, gateway, settled, nil})
+	return checkedJob{c.memState, c.job, leased.Lease.Ref()}
+}
+
+func (c checkedJob) undecided() record.Entry {
+	return record.Entry{Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: c.lease, Verdict: record.Undecided}}
+}
+
+// The draws have 8 and 13 credits to release. At level 8 a challenge keeps some of them, and old ledgers replay so.
+func TestChallengeSparesThePayOfOtherDraws(t *testing.T) {
+	for level, want := range map[record.Level]record.Amount{record.LevelDelivery: 16, record.LevelTeam: 21} {
+		c := newSettledJobAt(t, level, record.CheckSample, true)
+		c.mesh.Params.Newcomers.Held = 250_000
+		second := c.drawSecondTask(t)
+		runSteps(t, c.memState, step{"deliver", now, gateway, c.delivery(0), nil},
+			step{"skip the first", now, gateway, c.check(record.CheckSkipped, nil), nil},
+			step{"challenge it", now, tenant, challenge(c.lease, now+day), nil},
+			step{"pass the second", now, gateway, second.check(record.CheckPassed, nil), nil},
+			step{"no answer", now + 2*day, tenant, c.undecided(), nil})
+		if got := c.free(account.Provider, id(provider)); got != want {
+			t.Errorf("at level %d, the provider has earned %d, want %d", level, got, want)
+		}
+	}
+}
+
+func TestPayThatAChallengeHasFrozenIsReleasedAfterIt(t *testing.T) {
+	for level, want := range map[record.Level]record.Amount{record.LevelDelivery: 0, record.LevelTeam: 8} {
+		c := newSettledJobAt(t, level, record.CheckSample, true)
+		runSteps(t, c.memState, step{"challenge", now, gateway, challenge(c.lease, now+day), nil},
+			step{"pass", now, gateway, c.check(record.CheckPassed, nil), nil},
+			step{"no answer", now + 2*day, tenant, c.undecided(), nil})
+		if got := c.free(account.Provider, id(provider)); got != want {
+			t.Errorf("at level %d, the provider has earned %d, want %d", level, got, want)
+		}
+	}
+}
+
+func TestFineSparesThePayOfOtherDraws(t *testing.T) {
+	c := newDraw(t)
+	second := c.drawSecondTask(t)
+	runSteps(t, c.memState,
 		step{"the first fails", now, gateway, c.check(record.CheckFailed, nil), nil},
 		step{"fine", now, provider, c.ruling(record.Upheld), nil},
 		step{"the second fails", now, gateway, second.check(record.CheckFailed, nil), nil})
