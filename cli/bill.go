@@ -142,7 +142,7 @@ func (o outcome) billDetails(m record.Mesh, dir string) []billDetail {
 func detailedBill(ctx context.Context, cl *client.Client, info wire.JobInfo, tasks []liveTask) []billDetail {
 	o := outcome{info: info, inTeam: cl.IsTeam()}
 	for _, x := range tasks {
-		o.tasks = append(o.tasks, taskOutcome{TaskInfo: x.info})
+		o.tasks = append(o.tasks, taskOutcome{TaskInfo: x.info, checks: x.TaskChecks})
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -158,7 +158,7 @@ func detailedBill(ctx context.Context, cl *client.Client, info wire.JobInfo, tas
 			o.tasks[slices.IndexFunc(o.tasks, func(x taskOutcome) bool { return x.Shard == last.Shard })] = last
 		}
 	}
-	bill := []billDetail{{o.billLabel(), o.billText(exchangeTerms(ctx, cl))}}
+	bill := []billDetail{{o.billLabel(), o.billText(exchangeTerms(ctx, cl)) + o.uncheckedText()}}
 	return slices.Concat(bill, o.billDetails(cl.Mesh().Value, ""), unproven)
 }
 

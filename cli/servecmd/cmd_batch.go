@@ -199,7 +199,7 @@ func (t Commands) reportBatch(c *cli.Context, v batchSummary, failures []string)
 		{Head: "items", Cell: func(v batchSummary) string { return fmt.Sprint(v.Items) }},
 		{Head: "sent", Cell: func(v batchSummary) string { return fmt.Sprint(v.Sent) }},
 		{Head: "failed", Cell: func(v batchSummary) string { return fmt.Sprint(v.Failed) }},
-		{Head: "cost", Cell: func(v batchSummary) string { return v.bill.String() }, Money: true},
+		{Head: "cost", Cell: func(v batchSummary) string { return v.bill.String() + v.bill.uncheckedText() }, Money: true},
 	})
 	if err != nil || v.Failed == 0 {
 		return err

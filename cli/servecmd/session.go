@@ -151,7 +151,7 @@ func (t Commands) sessionMesh(
 // printBill says what a session has cost, unless that is nothing.
 func (t Commands) printBill(b sessionBill) {
 	if b.credits > 0 || b.partial {
-		t.State("bill", b.String()+" · with loading and rent")
+		t.State("bill", b.String()+" · with loading and rent"+b.uncheckedText())
 	}
 }
 

@@ -20,6 +20,8 @@ const settlementWait = 10 * time.Second
 type sessionBill struct {
 	credits float64
 	partial bool // some job has not been settled yet
+	// The unchecked field is set if some job that has cost credits allows no checks.
+	unchecked bool
 }
 
 func (b sessionBill) String() string {
@@ -27,6 +29,14 @@ func (b sessionBill) String() string {
 		return fmt.Sprintf("at least %.9f cr; meshctl job ls shows the rest once it is settled", b.credits)
 	}
 	return fmt.Sprintf("%.9f cr", b.credits)
+}
+
+// uncheckedText returns the end of a bill for responses that no check could cover, or "".
+func (b sessionBill) uncheckedText() string {
+	if b.unchecked {
+		return " · unchecked"
+	}
+	return ""
 }
 
 // A jobList collects the jobs of a session's replicas. It is safe for concurrent use.
@@ -54,8 +64,9 @@ func (l *jobList) bill(ctx context.Context, cl *client.Client, pool *replica.Poo
 	l.mu.Unlock()
 	var spent record.Amount
 	for _, ref := range refs {
-		price, settled := finalPrice(ctx, cl, ref)
-		spent += price
+		job, settled := finalState(ctx, cl, ref)
+		spent += job.Spent
+		b.unchecked = b.unchecked || job.Spent > 0 && job.Terms.Check == record.Unchecked
 		b.partial = b.partial || !settled
 	}
 	lent, borrowed := pool.Loans()
@@ -63,18 +74,18 @@ func (l *jobList) bill(ctx context.Context, cl *client.Client, pool *replica.Poo
 	return b
 }
 
-// finalPrice waits for a job to end. If it cannot, it returns the price so far.
-func finalPrice(ctx context.Context, cl *client.Client, ref record.Ref) (price record.Amount, settled bool) {
+// finalState waits for a job to end. If it cannot, it returns the job's state so far.
+func finalState(ctx context.Context, cl *client.Client, ref record.Ref) (last wire.JobInfo, settled bool) {
 	for {
 		settled = true // A job that no gateway lists was never admitted.
 		for job, err := range cl.Jobs(ctx, wire.JobsRequest{Prefix: ref.String(), Limit: 1}) {
 			if err != nil {
-				return price, false
+				return last, false
 			}
-			price, settled = job.Spent, job.Ended != 0
+			last, settled = job, job.Ended != 0
 		}
 		if settled || !delay.Sleep(ctx, 200*time.Millisecond) {
-			return price, settled
+			return last, settled
 		}
 	}
 }

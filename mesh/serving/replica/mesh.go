@@ -60,11 +60,11 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 	}
 	if m.Splitter != nil && model.Pipeline == nil && len(offers) > 0 && !slices.ContainsFunc(offers, fitsSoon) {
 		if job, split, err := m.launchSplit(ctx, model, avoid); split {
-			return job, m.markHopeless(ctx, model, offers, err)
+			return job, m.markUnschedulable(ctx, model, offers, err)
 		}
 	}
 	if err := m.place(ctx, &r, offers, avoid); err != nil {
-		return Job{}, m.markHopeless(ctx, model, offers, err)
+		return Job{}, m.markUnschedulable(ctx, model, offers, err)
 	}
 	r.Labels[versionLabel] = m.version(model)
 	if r.Needs.Node == m.Terms.Needs.Node { // The price limit of a pinned replica comes from offers without a class.
@@ -90,6 +90,13 @@ func fitsSoon(o wire.NodeOffer) bool {
 
 // start submits the job of a replica or of one of its stages, and waits until it has loaded its part of the model.
 func (m Mesh) start(ctx context.Context, r client.Request, model *catalogue.Entry) (Job, error) {
+	r.Unchecked = func(why string, isCertain bool) {
+		warning := "the responses may go unchecked"
+		if isCertain {
+			warning = "the responses will not be checked"
+		}
+		m.Log.Warn(warning, "model", model.Name, "why", why)
+	}
 	signed, err := m.Client.Prepare(ctx, r)
 	if err != nil {
 		return Job{}, err

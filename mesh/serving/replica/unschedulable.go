@@ -16,27 +16,27 @@ import (
 // ErrEmptyMesh is part of an ErrNoNode if no provider is online, so that nothing is known about the mesh's devices.
 var ErrEmptyMesh = errors.New("no node is offering its device")
 
-// A hopelessError is an ErrNoNode that waiting would not cure. It has the code wire.NoMatch.
-type hopelessError struct{ cause error }
+// An unschedulableError is an ErrNoNode that waiting would not cure. It has the code wire.NoMatch.
+type unschedulableError struct{ cause error }
 
-func (e hopelessError) Error() string { return e.cause.Error() }
+func (e unschedulableError) Error() string { return e.cause.Error() }
 
-func (e hopelessError) Unwrap() []error {
+func (e unschedulableError) Unwrap() []error {
 	return []error{e.cause, &wire.Error{Code: wire.NoMatch, Text: e.Error(), Next: "meshctl market offers"}}
 }
 
 // worthWaiting turns an error with the code wire.NoMatch into a plain ErrNoNode. A gateway also gives that code if the
 // owners' limits refuse a replica.
 func worthWaiting(err error) error {
-	if hopeless, ok := errors.AsType[hopelessError](err); ok {
-		return hopeless.cause
+	if unschedulable, ok := errors.AsType[unschedulableError](err); ok {
+		return unschedulable.cause
 	}
 	return fmt.Errorf("%w: %v", ErrNoNode, err)
 }
 
-// markHopeless turns an ErrNoNode into a hopelessError if the gateways would refuse the replica's job, by the rule that
-// they apply to every job. The offers are those for the whole model.
-func (m Mesh) markHopeless(ctx context.Context, model *catalogue.Entry, offers []wire.NodeOffer, err error) error {
+// markUnschedulable turns an ErrNoNode into an unschedulableError if the gateways would refuse the replica's job, by
+// the rule that they apply to every job. The offers are those for the whole model.
+func (m Mesh) markUnschedulable(ctx context.Context, model *catalogue.Entry, offers []wire.NodeOffer, err error) error {
 	if !errors.Is(err, ErrNoNode) || slices.ContainsFunc(offers, fitsSoon) {
 		return err
 	}
@@ -48,7 +48,7 @@ func (m Mesh) markHopeless(ctx context.Context, model *catalogue.Entry, offers [
 	if quote, failed := m.Client.Quote(ctx, r); failed != nil || quote.Err == nil {
 		return err
 	}
-	return hopelessError{err}
+	return unschedulableError{err}
 }
 
 // couldSplit reports whether a model's stages would fit the devices once these are free. It reads the model's layers

@@ -17,7 +17,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-func TestLaunchIsHopelessUnlessWaitingHelps(t *testing.T) {
+func TestLaunchIsUnschedulableUnlessWaitingHelps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		usual, model := simulatedMesh(t, new(meshtest.Node))
 		for name, change := range map[string]func(*Mesh, *catalogue.Entry){
@@ -79,10 +79,10 @@ func TestNodeThatOpensInSomeDaysIsWorthWaitingFor(t *testing.T) {
 	})
 }
 
-func TestModelThatHasRunIsNotHopeless(t *testing.T) {
+func TestModelThatHasRunIsNotUnschedulable(t *testing.T) {
 	for cause, hasRun := range map[error]bool{
-		hopelessError{ErrNoNode}:                                        false,
-		hopelessError{fmt.Errorf("%w: it has left", ErrNoNode)}:         true,
+		unschedulableError{ErrNoNode}:                                   false,
+		unschedulableError{fmt.Errorf("%w: it has left", ErrNoNode)}:    true,
 		wire.Refuse(wire.NoMatch, "the other node's disk is too small"): true,
 	} {
 		withFixture(t, 1, Config{}, func(t *testing.T, w *fixture) {
