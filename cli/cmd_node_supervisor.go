@@ -215,11 +215,20 @@ func (s supervisor) awaitDeliveries(ctx context.Context) {
 	}
 }
 
-// canDeliver reports whether the node may owe a delivery, and a gateway is there to take it.
+// canDeliver reports whether the node may owe a delivery, and a gateway is there to take it. The node itself knows only
+// of tasks that have left snapshots, so the ledger is asked about the others.
 func (s supervisor) canDeliver(ctx context.Context) (can bool) {
-	err := s.asOwner(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+	offer, err := s.offer(ctx)
+	if err != nil || offer == nil {
+		return false
+	}
+	err = s.asOwner(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		duties, err := cl.Duties(ctx, id)
-		can = duties.MayOwe > 0 && slices.ContainsFunc(cl.Mesh().Value.Gateways, func(g record.Member) bool {
+		can = duties.MayOwe > 0
+		if err == nil && !can && offer.Done > 0 {
+			can, err = cl.MayOweDelivery(ctx, id)
+		}
+		can = can && slices.ContainsFunc(cl.Mesh().Value.Gateways, func(g record.Member) bool {
 			_, err := cl.Status(ctx, g.Key.ID())
 			return err == nil
 		})

@@ -20,8 +20,8 @@ type deliveryLedger interface {
 	Undelivered(context.Context, record.NodeID) ([]wire.OpenDraw, error)
 }
 
-// checkDeliveries raises an alert when a node's drawn task has been undelivered for an hour, and again a week before
-// its deadline.
+// checkDeliveries raises an alert when a node has owed the evidence for a task's check for an hour, and again a week
+// before its deadline.
 func (w *Watcher) checkDeliveries(ctx context.Context, m Mesh, now record.Millis) error {
 	ledger, ok := m.(deliveryLedger)
 	last := w.State.Deliveries

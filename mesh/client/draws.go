@@ -17,6 +17,27 @@ func (c *Client) Undelivered(ctx context.Context, provider record.NodeID) ([]wir
 	return wire.OpenDrawsOf(ctx, c.keepers, provider, true)
 }
 
+// MayOweDelivery reports whether a provider has an undelivered lease, or a recent one that has yet to be settled and so
+// may still be drawn.
+func (c *Client) MayOweDelivery(ctx context.Context, provider record.NodeID) (bool, error) {
+	const recentEntries = 256
+	hasEnded := map[record.Ref]bool{}
+	for e, err := range c.Entries(ctx, wire.QueryRequest{Node: provider, Reverse: true, Limit: recentEntries}) {
+		switch v := e.Value; {
+		case err != nil:
+			return false, err
+		case v.Settle != nil:
+			hasEnded[v.Settle.Receipt.Value.Lease] = true
+		case v.Cut != nil:
+			hasEnded[v.Cut.Lease] = true
+		case v.Lease != nil && !hasEnded[v.Lease.Ref()]:
+			return true, nil
+		}
+	}
+	undelivered, err := c.Undelivered(ctx, provider)
+	return len(undelivered) > 0, err
+}
+
 // EndAbandonedDraws records the default verdict on each of a job's drawn leases that its gateways have left without
 // one for too long, and returns their number. That refunds undelivered work, and needs no gateway.
 func (c *Client) EndAbandonedDraws(ctx context.Context, job record.Ref) (ended int, _ error) {

@@ -46,6 +46,8 @@ type attempt struct {
 	payment   paymentState
 	progress  progressState
 	isRefuted bool // the run has been asked to stop, because it has resumed from a refuted snapshot
+	// The hasResponded field is set once this process has had an event from the provider.
+	hasResponded bool
 
 	preemptDeadline atomic.Int64 // record.Millis by which the run must stop; zero if it is not being preempted
 }

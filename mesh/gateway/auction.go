@@ -72,6 +72,7 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		if j.signed.Value.IsDurable() {
 			a.joinChainLocked()
 		} else {
+			g.discardIfRefutedLocked(j, w.Task.Shard)
 			a.From, a.origin = j.resumePointLocked(w.Task.Shard)
 			a.Fresh = a.From == nil
 		}

@@ -4,7 +4,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/storage"
-	"idlemesh/mesh/wire"
 )
 
 // This file follows a durable service through its chain of leases; see plan.Chain. The ledger says which snapshot is
@@ -45,20 +44,6 @@ func (g *Gateway) keepStandbyStates() {
 			g.keepStateLocked(j)
 			j.mu.Unlock()
 		}
-	}
-}
-
-// errRefuted is the error of a service that has built on the snapshot of a rejected lease.
-func errRefuted() *wire.Error {
-	return &wire.Error{Code: wire.Unverified, Text: "a check has rejected some of the service's calls",
-		Next: "discard its replies, and submit the job again"}
-}
-
-// endIfRefutedLocked ends a service whose state is wrong. Its caller has used the replies, so nothing can replace them.
-func (g *Gateway) endIfRefutedLocked(j *job) {
-	if j.signed.Value.IsDurable() && j.plan.Tasks[0].IsRefuted() && !j.plan.Cancelled() {
-		j.abortLocked(errRefuted())
-		g.fleet.Drop(j.ref)
 	}
 }
 

@@ -111,6 +111,7 @@ func (c Config) quota() int64 {
 type Gateway struct {
 	cfg      Config
 	env      *env.Env
+	started  record.Millis
 	gossip   *gossip.Detector // set by Register
 	jobs     *jobTable
 	retainer outputRetainer
@@ -145,6 +146,7 @@ func New(c Config) (*Gateway, error) {
 	}, g.apply); err != nil {
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
+	g.started = g.env.Now()
 	jobs := jobView{g}
 	g.rtts = rtt.New(g.env, func() []record.NodeID { return g.fleet.Providers() })
 	g.reservations = reservation.New(g.env, jobs, func(id record.NodeID, d record.Device) bool {

@@ -114,6 +114,7 @@ func (j *job) settledLocked(s plan.Settlement) verifier.Task {
 	return verifier.Task{
 		Job: j.signed, Created: j.logged.created, Lease: *s.Lease, Receipt: *s.Receipt, Paid: s.Paid,
 		Settled: s.At, Drawn: s.Drawn, Origin: s.Origin,
+		HasRefutedOrigin: j.plan.Tasks[s.Lease.Value.Shard].ResumedFromRefutedWork(s.Receipt.Value),
 	}
 }
 

@@ -6,9 +6,11 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/plan"
+	"idlemesh/mesh/wire"
 )
 
-// A task resumes before its earlier lease has been checked. This file makes it start again if that check fails.
+// A task resumes before its earlier lease has been checked. This file makes it start again if that check fails, and
+// ends a job whose tasks cannot start again.
 
 // followsLineageLocked reports whether each task's state comes only from its own earlier leases. A rank of a pool
 // shares the state of the others, and a durable service has no beginning to return to.
@@ -16,7 +18,7 @@ func (j *job) followsLineageLocked() bool { return !j.body.Pool && !j.signed.Val
 
 // isRefutedLocked reports whether a task's snapshot holds work that a check has rejected.
 func (j *job) isRefutedLocked(shard uint32, s *snapshot) bool {
-	t, work := j.plan.Tasks[shard], s.Used.Work
+	t, work := j.plan.Tasks[shard].UpTo(s.Lease), s.Used.Work
 	isSaver := func(x plan.Settlement) bool { return x.Receipt.Value.Lease == s.Lease }
 	if !slices.ContainsFunc(t.Interim, isSaver) {
 		work -= min(work, s.LeaseWork)
@@ -47,4 +49,45 @@ func (g *Gateway) stopIfRefuted(a *attempt) {
 		g.env.Log.Warn("restarting a task whose snapshot was refuted", "job", a.job.ref.JobID(), "shard", a.Lease.Value.Shard)
 	}
 	g.env.Work.Go(func(ctx context.Context) { _ = g.stop(ctx, a.Lease, 1) })
+}
+
+// discardIfRefutedLocked forgets the snapshot of a task that is about to be leased, if that holds rejected work. Its
+// record goes too, or a restart of the gateway would take it for the state of the new run.
+func (g *Gateway) discardIfRefutedLocked(j *job, shard uint32) {
+	if s := j.tasks[shard].snapshot; s != nil && j.isRefutedLocked(shard, s) {
+		j.tasks[shard].snapshot = nil
+		g.storage.DiscardSnapshot(j.signed, s.Lease)
+	}
+}
+
+// isRefutedPoolLocked reports whether a check has rejected a lease of an elastic pool. Every rank has then used that
+// lease's messages.
+func (j *job) isRefutedPoolLocked() bool {
+	return j.signed.Value.HasDigests() && slices.ContainsFunc(j.plan.Tasks, plan.Task.HasRejection)
+}
+
+// errRefuted is the error of a service that has built on the snapshot of a rejected lease.
+func errRefuted() *wire.Error {
+	return &wire.Error{Code: wire.Unverified, Text: "a check has rejected some of the service's calls",
+		Next: "discard its replies, and submit the job again"}
+}
+
+// endIfRefutedLocked ends a job whose state is wrong, and which cannot start again. The caller of a durable service has
+// used its replies, and a rank of a pool has passed its results on to the others.
+func (g *Gateway) endIfRefutedLocked(j *job) {
+	switch {
+	case j.plan.Cancelled():
+		return
+	case j.signed.Value.IsDurable() && j.plan.Tasks[0].IsRefuted():
+		j.abortLocked(errRefuted())
+	case j.plan.Live()+j.plan.Waiting() > 0 && j.isRefutedPoolLocked():
+		j.abortLocked(&wire.Error{Code: wire.Unverified, Text: "a check has rejected the work of one of the pool's tasks",
+			Next: "discard its outputs, and submit the job again"})
+	default:
+		return
+	}
+	g.fleet.Drop(j.ref)
+	for _, l := range j.runningLocked() {
+		g.halt(l)
+	}
 }

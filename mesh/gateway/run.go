@@ -26,13 +26,15 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 	if a.Body.Pool {
 		g.env.Work.Go(func(context.Context) { a.linkToPool(ctx, g.rendezvous, g.verifier) })
 	}
+	// The leases of a durable service can be so short that none has an event before its receipt.
+	if a.Lease.Value.Renews != (record.Ref{}) && a.job.stopping() {
+		g.halt(a.Lease)
+	}
 	req, err := g.startRequest(a)
 	if err != nil {
 		return end, err
 	}
-	err = work.Retry(ctx, func(err error) bool {
-		return isUnavailable(err) && time.Since(a.lastEvent) < env.ProviderTimeout
-	}, func() error {
+	err = work.Retry(ctx, func(err error) bool { return isUnavailable(err) && g.mayRetryStart(a) }, func() error {
 		end, err = g.streamEvents(ctx, a, req)
 		return err
 	})
@@ -80,6 +82,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 			return e, err
 		}
 		a.lastEvent = time.Now()
+		a.hasResponded = true
 		watch.Reset(env.ProviderTimeout)
 		if len(e.Saved) > 0 {
 			a.saved = e

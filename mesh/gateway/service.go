@@ -14,6 +14,8 @@ import (
 type serviceStats struct {
 	calls uint64
 	last  []uint64 // ring buffer of the last maxServed latencies, in microseconds
+	// The isWanted field is set once a client has sent a call through this process, as it does without a path of its own.
+	isWanted bool
 }
 
 const maxServed = 1000
@@ -48,6 +50,7 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	leases, over, pool := j.runningLocked(), j.endedLocked(), j.body.Pool
 	party := j.usesLocked(g.env.ID)
 	turn := j.served.calls
+	j.served.isWanted = true
 	j.mu.Unlock()
 	switch {
 	case pool:

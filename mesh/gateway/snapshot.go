@@ -126,7 +126,7 @@ func (j *job) resumePointLocked(shard uint32) (*record.Snapshot, *storage.Snapsh
 	if s == nil {
 		return nil, nil
 	}
-	if s.resumes++; s.resumes > maxResumes || j.isRefutedLocked(shard, s) {
+	if s.resumes++; s.resumes > maxResumes {
 		j.tasks[shard].snapshot = nil
 		return nil, nil
 	}

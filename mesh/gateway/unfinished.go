@@ -49,7 +49,7 @@ func (g *Gateway) listCheckpoints(
 	maps.DeleteFunc(all, func(shard uint32, s storage.Snapshot) bool {
 		r := j.tasks[shard].receipt
 		return r != nil && r.Value.ExitCode() == 0 || j.isRejectedLocked(shard, s.Lease) ||
-			j.plan.Tasks[shard].IsRefuted()
+			j.plan.Tasks[shard].IsRefuted() || j.isRefutedLocked(shard, &snapshot{Snapshot: s}) || j.isRefutedPoolLocked()
 	})
 	j.mu.Unlock()
 	for _, shard := range slices.Sorted(maps.Keys(all)) {

@@ -13,7 +13,12 @@ import (
 
 // startAdder starts a durable service that adds on its device, and makes one call a second.
 func startAdder(t *testing.T, cheat meshtest.Cheat, r client.Request, calls int) *durableService {
-	provider := cpuSeller(0, cheat)
+	return startAdderOn(t, cpuSeller(0, cheat), r, calls, time.Second)
+}
+
+func startAdderOn(
+	t *testing.T, provider *meshtest.Node, r client.Request, calls int, pause time.Duration,
+) *durableService {
 	provider.Config.Workers.Device = "cpu"
 	m := meshtest.New(t, provider)
 	p, _ := meshtest.Adder(0, 1)
@@ -27,7 +32,7 @@ func startAdder(t *testing.T, cheat meshtest.Cheat, r client.Request, calls int)
 			break
 		}
 		s.calls++
-		time.Sleep(time.Second)
+		time.Sleep(pause)
 	}
 	return s
 }
@@ -51,6 +56,19 @@ func TestWrongCallEndsItsServiceAndIsRefunded(t *testing.T) {
 		}
 		if info := s.info(); !wire.Is(info.Err, wire.Unverified) {
 			t.Errorf("the job has ended with %v", info.Err)
+		}
+	})
+}
+
+// Each lease ends before its first heartbeat, so the gateway cannot wait for one to stop the run.
+func TestRefutedServiceEndsHoweverShortItsLeasesAre(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const calls = 100
+		provider := cpuSeller(0, meshtest.WrongAt(2))
+		provider.Config.SaveEvery = 400 * time.Millisecond
+		s := startAdderOn(t, provider, client.Request{}, calls, 100*time.Millisecond)
+		if s.calls == calls {
+			t.Errorf("the service has answered all %d calls; its second is wrong", calls)
 		}
 	})
 }

@@ -113,7 +113,8 @@ func testLostRank(t *testing.T, change byte, want record.CheckResult) {
 	})
 	watchToEnd(t, c, job)
 	verdicts := orFatal(c.Checks(t.Context(), job))(t).Verdicts
-	i := slices.IndexFunc(verdicts, func(v client.CheckReport) bool { return v.Attempt == 2 })
+	// A pool ends with its first tainted result, so the lost rank may get no second attempt.
+	i := slices.IndexFunc(verdicts, func(v client.CheckReport) bool { return v.Attempt == 2 || v.Result.Rejects() })
 	if i < 0 || verdicts[i].Result != want {
 		t.Errorf("the verdicts are %+v", verdicts)
 	}

@@ -94,6 +94,24 @@ func (s *State) spendable() record.Amount {
 	return (s.Free - min(owed, s.Free)) / 2
 }
 
+// UpTo returns the task without the interim settlements that follow a lease's. It keeps all if the lease has none.
+func (t Task) UpTo(lease record.Ref) Task {
+	if i := slices.IndexFunc(t.Interim, func(x Settlement) bool { return x.Receipt.Value.Lease == lease }); i >= 0 {
+		t.Interim = t.Interim[:i+1]
+	}
+	return t
+}
+
+// ResumedFromRefutedWork reports whether an attempt began from a state that descends from a rejected attempt.
+func (t Task) ResumedFromRefutedWork(r record.Receipt) bool {
+	return r.Before != nil && t.UpTo(r.Lease).HoldsRefutedWork(r.Before.Work)
+}
+
+// HasRejection reports whether a check has rejected the task's result or one of its interim receipts.
+func (t Task) HasRejection() bool {
+	return t.Checked.Rejects() || slices.ContainsFunc(t.Interim, func(x Settlement) bool { return x.Checked.Rejects() })
+}
+
 // HoldsRefutedWork reports whether a state of the task, with the given work of ended attempts in it, descends from an
 // attempt that a check has rejected. An attempt is an ancestor if it began with less work than its successor did.
 func (t Task) HoldsRefutedWork(work record.Work) bool {

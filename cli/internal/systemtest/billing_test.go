@@ -3,6 +3,7 @@
 package systemtest
 
 import (
+	"os"
 	"testing"
 
 	"idlemesh/ledger/record"
@@ -75,6 +76,42 @@ func TestBillingOfLongPaths(t *testing.T) {
 	m.checkTasks(func(t task) bool { return t.paid() && t.Receipt.End == "over-limit" }, filesModule, "--", "4500", "15")
 	equal(t, "cut leases", m.entries("lease-cut"), 0)
 	m.Run(tenant, "ledger", "verify")
+}
+
+// TestStoppingNodeDelivers stops a provider in the middle of a task, which is drawn because the provider is new.
+func TestStoppingNodeDelivers(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	m.WriteFile(filesModule, sandboxtest.Build(t, "./testdata/billing"))
+	m.StartGateway()
+	m.AddTenant(tenant, 10)
+	m.StartProvider(provider, "--device", "cpu", "--drain", "1h")
+	await(m, 1, m.offers)
+
+	id := m.detach(filesModule, "--", "0", "0", "2s")
+	m.AwaitLog(provider, "lease begun")
+	m.StopNode(provider, os.Interrupt)
+	equal(t, "settlements", m.entries("settle"), 1)
+	if m.entries("delivered")+m.entries("check") == 0 {
+		t.Errorf("the node has stopped before its delivery:\n%s", m.LogOf(provider))
+	}
+	m.awaitJob(id, func(j job) bool { return j.all(task.paid) })
+}
+
+// TestUncheckedWorkIsSaidToBeSo has one provider, whose device is larger than any gateway's memory for checks.
+func TestUncheckedWorkIsSaidToBeSo(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	m.StartGateway()
+	m.AddTenant(tenant, 10)
+	m.StartProvider(provider, "--device", "cpu", "--cpu-memory", "1000GiB")
+	await(m, 1, m.offers)
+	m.AwaitOutput(`cannot check: tasks that use more than .* on 1 of 1 provider\n  to check them, add`,
+		tenant, "mesh", "status")
+
+	id := m.detach("hello", "--audit", "none")
+	m.Run(tenant, "job", "wait", id)
+	m.Match(m.Run(tenant, "job", "get", id), `bill .* · unchecked`)
 }
 
 const filesModule = "files.wasm"

@@ -102,11 +102,14 @@ func (w *world) forfeits(l *lease) bool {
 		l.checkedAt >= l.settledAt+record.Span(30*day)
 }
 
-// billsOnlyItsInterruptedCall reports whether a lease was interrupted in its first step, and left no state from which
-// another has resumed. Its trace then holds no result, which docs/reference/threats.md lists as a gap.
+// billsOnlyItsInterruptedCall reports whether a lease was interrupted in its first wrong step, and left no state from
+// which another has resumed. Its trace then holds no wrong result, which threats.md lists as a gap.
 func (w *world) billsOnlyItsInterruptedCall(l *lease) bool {
 	resumes := func(next *lease) bool {
 		return next.Job == l.Job && next.Shard == l.Shard && next.Attempt == l.Attempt+1 && next.workBefore() > l.workBefore()
 	}
-	return l.receipt.Interim() && l.receipt.Usage.Work/w.stepWork == 1 && !slices.ContainsFunc(w.book.leases, resumes)
+	own := int(l.receipt.Usage.Work / w.stepWork)
+	last := int((l.workBefore() + l.receipt.Usage.Work) / w.stepWork)
+	isOnlyWrongStep := own == 1 || last == w.wrongFrom
+	return l.receipt.Interim() && isOnlyWrongStep && !slices.ContainsFunc(w.book.leases, resumes)
 }

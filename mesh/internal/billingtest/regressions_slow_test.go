@@ -30,6 +30,16 @@ func TestSchedulesThatHaveFailed(t *testing.T) {
 		100430, // A lease starts again after a shutdown, and is interrupted before it has reached its earlier snapshot.
 		101033, // A cheat is interrupted in its first call.
 		200108, // A lost rank's provider is among the checkers that could repeat its messages.
+		201054, // A tenant challenges one lease while another awaits its check.
+		201142, // A slow check of a delivered lease outlasts its provider's crash.
+		201850, // A gateway's own node loses a lease that has saved a snapshot.
+		250031, // The only checker objects, and vanishes during the bisection.
+		250263, // Only the provider that is being checked is free to repeat the messages of a lost rank.
+		251321, // A lease is given a cheat's snapshot, and runs again from the beginning after a shutdown.
+		301206, // A provider finds its job cancelled just before its restarted gateway reconnects.
+		303720, // A cheat is interrupted in its first wrong call, which is not its first call.
+		310301, // A cheat resumes from its own snapshot, which is refuted during the check of its result.
+		401373, // Two checks retry at the same moments, and need the same slot.
 	} {
 		playSeed(t, seed, coverage{})
 	}

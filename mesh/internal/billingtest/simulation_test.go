@@ -58,6 +58,8 @@ const (
 	patience = 20 * time.Minute
 	// briefPatience lets a gateway try a whole task for a minute, and then ask for states.
 	briefPatience = 80 * time.Second
+	// returnWait is how long a restarted gateway may keep a service's lease open for a provider that has left for good.
+	returnWait = time.Hour
 )
 
 // play runs the schedule, and then lets every deadline pass that something still waits for.
@@ -89,6 +91,9 @@ func (w *world) play() {
 			w.runUntil(patience, w.isQuiet)
 		}
 	}
+	if w.kind == served {
+		w.runUntil(returnWait, w.isQuiet)
+	}
 	w.stopTenant()
 }
 
@@ -119,6 +124,6 @@ func (w *world) mayWaitForDays(l *lease) bool {
 	if w.gateway == slow && time.Since(w.book.changed) < time.Minute {
 		return false
 	}
-	withholds := l.provider == w.subject.Key.ID() && w.withholds != nothing && !l.delivered
-	return withholds || w.isKeptFromDelivering(l) || w.awaitsItsOnlyChecker(l)
+	withholds := l.provider == w.subject.Key.ID() && w.withholds != nothing
+	return !l.delivered && (withholds || w.isKeptFromDelivering(l)) || w.awaitsItsOnlyChecker(l)
 }

@@ -8,6 +8,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
 )
 
 // playScenario plays a schedule without random events, and passes its first lease to a test.
@@ -93,6 +94,21 @@ func TestServiceIsPaidInAnyOrderOfShuttingDown(t *testing.T) {
 	}
 }
 
+// The other provider is back at once, but nobody calls the service before its own provider has returned.
+func TestServiceIsPaidIfItsProviderStartsLongAfterTheGateway(t *testing.T) {
+	playScenario(t, schedule{
+		setting: setting{kind: served, gateway: fast},
+		events: []event{
+			{class: subjectStep, n: steps, target: theGateway, action: switchOff, lasts: time.Minute},
+			{class: subjectStep, n: steps, target: theSubject, action: switchOff, lasts: 10 * time.Minute},
+		},
+	}, func(w *world, l *lease) {
+		if l.receipt.Usage.Work < (steps-1)*w.stepWork || l.paid == 0 || l.check.Result != record.CheckPassed {
+			w.t.Errorf("the responses are not paid: %s", w.describe(l))
+		}
+	})
+}
+
 func TestPoolIsCheckedAfterItsGatewayHasCrashed(t *testing.T) {
 	playScenario(t, schedule{
 		setting: setting{kind: pooled, gateway: fast},
@@ -123,8 +139,43 @@ func TestTaskStartsAgainOnceItsSnapshotIsRefuted(t *testing.T) {
 		if !stopped.receipt.Interim() || stopped.workBefore() == 0 || stopped.paid == 0 || stopped.isRefunded() {
 			t.Errorf("the second lease is not stopped and paid: %s", w.describe(stopped))
 		}
+		if stopped.check.Result != record.CheckPassed {
+			t.Errorf("the check of the second lease has repeated the refuted work: %s", w.describe(stopped))
+		}
 		if j := w.tenant.jobs[0]; last.workBefore() > 0 || !j.isRead || j.isWrong {
 			t.Errorf("the third lease has no right result: %s", w.describe(last))
+		}
+	})
+}
+
+// A rank is lost, and is refuted while the others go on with the sums that it has spoilt.
+func TestPoolEndsOnceARankIsRefuted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const longTask = 20 * steps
+		w := newWorld(t, schedule{
+			setting: setting{kind: pooled, gateway: fast, snapshots: true, wrongFrom: 1},
+			events:  []event{{class: subjectStep, n: steps, target: theSubject, action: crash, lasts: forGood}},
+		})
+		r, right := w.request(longTask)
+		r.Limits.Wall = uint64(time.Hour.Milliseconds())
+		w.arm(true)
+		w.inBackground("run", func(ctx context.Context) error {
+			_, err := w.runJob(ctx, r, right)
+			return err
+		})
+		if !w.runUntil(patience, w.isQuiet) {
+			t.Fatal("the job does not end")
+		}
+		for _, l := range w.book.leases {
+			if l.receipt.End == record.Exited || l.isRefunded() == w.isHonest(l.provider) {
+				t.Errorf("a rank has run to its end, or has the wrong pay: %s", w.describe(l))
+			}
+		}
+		job := w.tenant.jobs[0].Job
+		for info, err := range w.tenant.Jobs(t.Context(), wire.JobsRequest{Prefix: job.String()}) {
+			if err != nil || info.Err == nil || info.Err.Code != wire.Unverified {
+				t.Errorf("the job has ended with %v, %v", info.Err, err)
+			}
 		}
 	})
 }

@@ -129,8 +129,6 @@ func excess(t *testing.T, rtt matrix, gateways int, lie lie) (chosen, unpinged [
 	return chosen, unpinged
 }
 
-// The figures that this test logs are in docs/reference/measurements.md.
-//
 // Slow: It fits coordinates to the round trips among 490 hosts.
 func TestPlanetLab(t *testing.T) {
 	rtt := loadPlanetLab(t)

@@ -86,7 +86,8 @@ func (c Run) Check(r record.Receipt) error {
 	return nil
 }
 
-// checkSaved rejects a receipt that would use no retry without getting its service anywhere.
+// checkSaved validates a receipt that hands a durable service back. Such a receipt costs the job no retry, so a
+// provider could stall the service for ever with receipts that save no state.
 func (c Run) checkSaved(r record.Receipt) error {
 	switch {
 	case r.SavesState() != (r.Outputs != record.Ref{}) || !r.SavesState() && r.Usage.Work > 0:

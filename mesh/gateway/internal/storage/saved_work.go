@@ -21,6 +21,10 @@ func (s *Service) KeepSavedWork(lease record.Signed[record.Lease], w wire.SavedW
 	if err != nil || m.Trace == nil || m.Trace.Events.Size == 0 {
 		return err
 	}
+	if lease.Value.Bid.By() == s.env.ID { // This node's own trace was not uploaded, so no quota counts it.
+		s.holder().Retire(m.Trace.Events.Ref)
+		return nil
+	}
 	store, err := s.eraser()
 	if err == nil {
 		_, err = store.Erase(s.releaseUploads(lease.Value.Bid.By(), []record.Ref{m.Trace.Events.Ref})...)

@@ -229,8 +229,8 @@ func (s *Service) HoldEvidence(manifest, origin record.Ref) (release func()) {
 	end := store.Hold(refs...)
 	return func() {
 		end()
-		// A restart has made the store forget what was discarded. Until the gateway is ready, nothing holds the latest
-		// snapshot.
+		// The store forgets at a restart which blobs may be deleted, so these are marked again. That must wait until the
+		// gateway is ready, because only then is the service's latest snapshot held against deletion.
 		if s.env.IsReady() {
 			store.Retire(refs...)
 		}

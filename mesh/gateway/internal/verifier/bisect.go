@@ -41,10 +41,15 @@ func (v *Service) findFault(
 ) check.Fault {
 	bid := c.Lease.Value.Bid
 	took = max(took, c.Receipt.Value.Phases.Run.Duration())
-	f, err := check.Locate(ctx, calls, v.prober(c, bid.Key, bid.Value.Devices(), min(took, time.Hour)), reference)
+	ask := v.prober(c, bid.Key, bid.Value.Devices(), min(took, time.Hour))
+	accused := func(ctx context.Context, p trace.Probe) (wire.Recomputed, error) {
+		got, err := ask(ctx, p)
+		c.bisectionWaits = wire.Is(err, wire.Unavailable)
+		return got, err
+	}
+	f, err := check.Locate(ctx, calls, accused, reference)
 	if err != nil {
 		c.verdict.Why += "; bisection: " + err.Error()
-		c.bisectionWaits = wire.Is(err, wire.Unavailable)
 	}
 	if f.Call != nil && (f.Call.By() != c.Receipt.By() || f.Call.Value.Lease != c.entry.Lease) {
 		f.Call = nil
@@ -86,6 +91,9 @@ func (v *Service) seekProof(ctx context.Context, c *checkCase) proof {
 	reference := func(ctx context.Context, p trace.Probe) (wire.Recomputed, error) {
 		got, err := ask(ctx, p)
 		opening = got.Opening
+		if wire.Is(err, wire.Unavailable) {
+			c.unavailable = append(c.unavailable, deviceOf(first.Checker))
+		}
 		return got, err
 	}
 	f := v.findFault(ctx, c, first.got.Trace.Calls, first.took, reference)

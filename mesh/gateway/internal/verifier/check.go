@@ -26,8 +26,10 @@ type checkCase struct {
 	calls  uint64           // kernel calls in the gateway's last run of the task
 	took   time.Duration    // duration of the gateway's run of the whole task
 	origin storage.Snapshot // snapshot from which the lease resumed; zero if there is none or it is unknown
+	start  record.Blob      // state from which the check begins; zero means the task's beginning
 
 	isLoaded       bool
+	onlyOwnWork    bool                   // the work of earlier leases is known to be wrong, and is not repeated
 	isLong         bool                   // the gateway has not finished the task within briefCheck
 	needsChecker   bool                   // the gateway has failed to recompute the task in an earlier round
 	triedWhole     bool                   // the gateway has run the task at length without its provider's states
@@ -42,18 +44,44 @@ type checkCase struct {
 // runCheck decides a check and writes the verdict to the ledger.
 func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 	r := p.Receipt.Value
-	c := &checkCase{pendingCase: p, entry: record.Check{
-		Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
-		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce, Order: p.order,
-	}}
-	c.offered, c.tooSmall = map[uint64]record.Blob{}, map[device]bool{}
+	c := v.newCheckCase(p)
 	defer v.jobs.SetDisputed(r.Job, r.Lease, false)
 	defer v.providers.SetOwing(c.entry.Provider, r.Lease, false)
 	if !v.examineUntilDecided(ctx, c) {
 		return
 	}
+	if c.verdict.Result == record.CheckSkipped && v.buildsOnRefutedWork(ctx, c) {
+		// The result is lost either way, but the lease's own work still decides who pays for it.
+		c = v.newCheckCase(p)
+		c.onlyOwnWork = true
+		if !v.examineUntilDecided(ctx, c) {
+			return
+		}
+		if !c.verdict.Result.Rejects() {
+			c.verdict = check.Verdict{Result: record.CheckTainted, Why: "the task has resumed from a refuted snapshot"}
+		}
+	}
 	c.entry.Rerun = !c.run.Body.Pool && !c.run.Trace.Cut
 	v.conclude(ctx, p, c.entry, c.verdict)
+}
+
+func (v *Service) newCheckCase(p *pendingCase) *checkCase {
+	r := p.Receipt.Value
+	entry := record.Check{
+		Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
+		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce, Order: p.order,
+	}
+	return &checkCase{pendingCase: p, entry: entry, offered: map[uint64]record.Blob{}, tooSmall: map[device]bool{}}
+}
+
+// buildsOnRefutedWork reports whether a task's result descends from a lease that another check has rejected by now.
+// Such a result is known to be wrong, even if nobody can check its own lease.
+func (v *Service) buildsOnRefutedWork(ctx context.Context, c *checkCase) bool {
+	if c.isLegacy || c.Receipt.Value.Before == nil || c.run.Body.Pool || c.Job.Value.IsDurable() {
+		return false
+	}
+	current, isResult := v.jobs.Unchecked(ctx, c.Receipt)
+	return isResult && current.HasRefutedOrigin
 }
 
 // conclude writes an entry with the given verdict. Its Rerun field only says whether the task could run again.

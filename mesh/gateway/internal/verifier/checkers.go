@@ -79,6 +79,8 @@ type device struct {
 
 func deviceOf(c fleet.Checker) device { return device{c.Key.ID(), c.Devices} }
 
+func (c *checkCase) hasFailed(x fleet.Checker) bool { return slices.Contains(c.incapable, deviceOf(x)) }
+
 // untriedCheckers lists the devices, free or not, that can check a case's task and have neither answered nor failed.
 func (v *Service) untriedCheckers(c *checkCase) []fleet.Checker {
 	terms := c.Job.Value
@@ -88,8 +90,7 @@ func (v *Service) untriedCheckers(c *checkCase) []fleet.Checker {
 	}
 	return slices.DeleteFunc(v.providers.Checkers(c.Job, c.entry.Provider), func(x fleet.Checker) bool {
 		hasSpoken := func(o opinion) bool { return o.answered() && !x.IsIndependentOf(o.Checker) }
-		return !v.MayCheck(x.Key.ID()) || slices.Contains(c.incapable, deviceOf(x)) ||
-			slices.ContainsFunc(c.opinions, hasSpoken)
+		return !v.MayCheck(x.Key.ID()) || c.hasFailed(x) || slices.ContainsFunc(c.opinions, hasSpoken)
 	})
 }
 

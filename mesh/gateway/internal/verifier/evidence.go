@@ -176,7 +176,7 @@ func (v *Service) holdsOrigin(c *checkCase) bool {
 // heldState returns the state from which an interval runs, and whether the gateway has it.
 func (v *Service) heldState(c *checkCase, x check.Interval) (record.Blob, bool) {
 	if x.IsFirst() {
-		return record.Blob{}, true
+		return c.start, true
 	}
 	state, known := v.dossiers.get(c.entry.Lease).States[x.From.Step]
 	return state, known && v.data.Has([]record.Blob{state})

@@ -46,7 +46,9 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 		c.verdict = check.Verdict{Result: record.CheckUnproven, Why: why}
 		return nil
 	}
-	c.origin = v.dossiers.get(r.Lease).Origin
+	if r.Before != nil { // A lease that was given a snapshot runs again without it if both nodes have shut down.
+		c.origin = v.dossiers.get(r.Lease).Origin
+	}
 	c.facts = facts{large: r.Usage.Work > maxOwnWork, tolerant: m.Trace.Tolerant, resumed: r.Before != nil,
 		retried: r.Attempt > 1, spotCheck: rand.N(verify.SpotEvery) == 0}
 	c.claim = check.Claim{Receipt: r, Trace: *m.Trace, Mode: terms.Check, Prefix: r.Interim() && !c.isLegacy}
@@ -65,10 +67,22 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 	if err != nil || c.verdict.Result != 0 {
 		return err
 	}
+	v.skipRefutedWork(c)
 	c.committed = len(c.division.intervals) > 0
 	c.claim.Outputs, err = v.runner.HashOutputs(m)
 	c.isLoaded = err == nil
 	return err
+}
+
+// skipRefutedWork limits a check to the lease's own work, if that has led to no result and the work before it is known
+// to be wrong. Repeating that work could only refute it again, and says nothing about this lease's bill.
+func (v *Service) skipRefutedWork(c *checkCase) {
+	isDiscarded := c.HasRefutedOrigin && c.Receipt.Value.Interim() && !c.run.Body.Service && !c.run.Body.Pool
+	if (isDiscarded || c.onlyOwnWork) && !c.isLegacy && c.division.mustCommit && !c.tolerant && v.holdsOrigin(c) {
+		c.resumed = false
+		c.start = c.origin.Blob
+		c.run.Resume = c.start
+	}
 }
 
 // checkExchanges decides a case whose trace lacks a response that the tenant received, or has a request that the tenant

@@ -3,8 +3,10 @@ package verifier
 import (
 	"cmp"
 	"errors"
+	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
@@ -48,11 +50,20 @@ func (v *Service) hasProspect(c *checkCase, now record.Millis) bool {
 	return v.awaitsChecker(c, now) || isHeldUp || mayLackCheckers || c.isContradicted()
 }
 
-// awaitsChecker reports whether some checker has yet to try a case. One that says it is idle, and still turns away
-// every request, is waited for no longer than one that has vanished.
+// neededCheckers lists the checkers that have yet to try a case, or to answer a further request. It omits those that
+// have vanished, or a checker could object and then hold back the pay by leaving.
+func (v *Service) neededCheckers(c *checkCase) []fleet.Checker {
+	again := slices.DeleteFunc(v.providers.Checkers(c.Job, c.entry.Provider), func(x fleet.Checker) bool {
+		return !slices.Contains(c.unavailable, deviceOf(x))
+	})
+	return append(again, v.untriedCheckers(c)...)
+}
+
+// awaitsChecker reports whether a case still needs some checker. One that says it is idle, and still turns away every
+// request, is waited for no longer than one that has vanished.
 func (v *Service) awaitsChecker(c *checkCase, now record.Millis) (awaits bool) {
 	idleSince := map[device]record.Millis{}
-	for _, x := range v.untriedCheckers(c) {
+	for _, x := range v.neededCheckers(c) {
 		d, since := deviceOf(x), now
 		if x.IsIdle {
 			since = cmp.Or(c.idleSince[d], now)

@@ -85,12 +85,12 @@ func runParts(ctx context.Context, parts []check.Part, run executor) *recomputat
 	return worst
 }
 
-// wholeTask returns the part that runs a case's task from its beginning, or the lease of a durable service.
+// wholeTask returns the part that runs a case's task from its start, or the lease of a durable service.
 func (c *checkCase) wholeTask() check.Part {
 	if c.Job.Value.IsDurable() {
 		return c.claim.WholePart(c.run.Recomputation, c.run.Resume)
 	}
-	return c.claim.WholePart(c.run.Recomputation, record.Blob{})
+	return c.claim.WholePart(c.run.Recomputation, c.start)
 }
 
 // recompute runs a case's whole task on the gateway's CPU, for up to the given time.
@@ -160,12 +160,18 @@ func (v *Service) runAnywhere(
 ) *recomputation {
 	var checkers []fleet.Checker
 	for _, o := range c.opinions {
-		if o.answered() && v.MayCheck(o.node) && !slices.Contains(c.incapable, deviceOf(o.Checker)) {
+		if o.answered() && v.MayCheck(o.node) && !c.hasFailed(o.Checker) {
 			checkers = append(checkers, o.Checker)
 		}
 	}
 	independent := v.providers.Checkers(c.Job, provider)
-	for _, checker := range append(checkers, v.hireCheckers(ctx, c)...) {
+	checkers = append(checkers, v.hireCheckers(ctx, c)...)
+	for _, x := range independent { // The case's own provider can repeat the work of another.
+		if id := x.Key.ID(); id == c.entry.Provider && x.IsFree && v.MayCheck(id) && !c.hasFailed(x) {
+			checkers = append(checkers, x)
+		}
+	}
+	for _, checker := range checkers {
 		isSame := func(x fleet.Checker) bool { return deviceOf(x) == deviceOf(checker) }
 		if provider != c.entry.Provider && !slices.ContainsFunc(independent, isSame) {
 			continue
@@ -175,7 +181,10 @@ func (v *Service) runAnywhere(
 			return r
 		}
 		v.noteIncapable(c, checker, r.err)
-		c.metObstacle = c.metObstacle || wire.Is(r.err, wire.Unavailable)
+		if wire.Is(r.err, wire.Unavailable) {
+			c.unavailable = append(c.unavailable, deviceOf(checker))
+			c.metObstacle = c.metObstacle || checker.Key.ID() == c.entry.Provider
+		}
 	}
 	return v.runHere(ctx, c, part)
 }

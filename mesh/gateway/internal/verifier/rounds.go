@@ -3,6 +3,7 @@ package verifier
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -26,7 +27,8 @@ type retryState struct {
 	retryPause     record.Millis
 	incapable      []device // checkers that have failed since the last retry
 	failedHere     bool     // so has a run of another lease's work on the gateway's CPU
-	bisectionWaits bool     // a bisection has met a busy or absent machine since the last retry
+	unavailable    []device // checkers that were busy or away when they were needed again, since the last retry
+	bisectionWaits bool     // a bisection has met a busy or absent provider since the last retry
 	lacksRoom      bool     // a state has not fitted on the gateway's disk since the last retry
 }
 
@@ -59,7 +61,9 @@ func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 			return true
 		}
 		v.postpone(c, err)
-		if !delay.Sleep(ctx, pause) || v.isWithdrawn(c) {
+		// Two cases that try at the same moments could keep taking a checker's only slot between each other's parts.
+		jitter := rand.N(pause / 16)
+		if !delay.Sleep(ctx, pause+jitter) || v.isWithdrawn(c) {
 			return false
 		}
 	}
@@ -131,6 +135,7 @@ func (v *Service) postpone(c *checkCase, why error) {
 }
 
 // overdueVerdict returns the verdict on a lease whose deadline has passed, given why its last round has not decided it.
+// A provider that has delivered, and that nobody contradicts, is not to blame: no machine has finished the check.
 func overdueVerdict(delivered, contradicted bool, why error) check.Verdict {
 	switch {
 	case !delivered && errors.Is(why, errUndelivered):

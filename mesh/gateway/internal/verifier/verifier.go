@@ -8,6 +8,16 @@
 //
 // A Service is safe for concurrent use. It calls Jobs, Data and Providers without holding its lock, so a caller may
 // hold a job's lock.
+//
+// # Terms
+//
+//   - A lease is drawn if it has been selected for a check. Its pay is then withheld until the verdict.
+//   - The evidence is what a provider must deliver for a drawn lease, such as its trace and its snapshots.
+//   - A dossier lists those blobs of a check to which the receipt does not lead, so that a restart finds them again.
+//   - A checker is the machine that recomputes a task. It is the gateway itself, or a provider that the gateway hires.
+//   - An opinion is one checker's answer, and a round is one attempt to gather enough of them for a verdict.
+//   - A lapse is a result for which a provider has not supplied the evidence.
+//   - A rank is one task of a pool. A lost rank's messages may have reached the others before its work was checked.
 package verifier
 
 import (
@@ -43,6 +53,8 @@ type Task struct {
 	Redeemed bool
 	// Origin is the manifest of the snapshot from which a durable service's lease began, or zero.
 	Origin record.Ref
+	// HasRefutedOrigin is set if the lease has resumed from work that a check has rejected.
+	HasRefutedOrigin bool
 }
 
 // Jobs is what the service needs from the job supervisor.

@@ -197,18 +197,13 @@ func (c *Collector) refreshReserve(ctx context.Context, l *lease.Lease) error {
 // reports whether the ledger has accepted or refused that settlement.
 func (c *Collector) redeemIfCancelled(ctx context.Context, l *lease.Lease) (done bool) {
 	job := l.Job.Ref()
-	entries, err := c.env.Ledger.Entries(ctx, wire.QueryRequest{Job: job, Kind: record.TypeCancel, Limit: 1})
-	c.logPaymentError(l, err)
-	cancelled := slices.ContainsFunc(entries, func(e record.Signed[record.Entry]) bool {
-		return e.Value.Cancel != nil && e.Value.Cancel.Value.Job == job
-	})
-	if !cancelled {
+	if !c.isCancelled(ctx, l, 0) {
 		return false
 	}
 	l.Cancel(lease.ErrStopped)
 	t := l.Payment()
 	receipt, voucher := t.Receipt, t.Voucher
-	if receipt == nil || voucher.Value.Amount == 0 || c.env.Post == nil {
+	if !c.hasGatewayHadItsTime(ctx, l) || receipt == nil || voucher.Value.Amount == 0 || c.env.Post == nil {
 		return false
 	}
 	signed, err := record.Sign(c.env.Key, *receipt)
@@ -218,6 +213,24 @@ func (c *Collector) redeemIfCancelled(ctx context.Context, l *lease.Lease) (done
 	}
 	c.logPaymentError(l, err)
 	return ctx.Err() == nil && !wire.Is(err, wire.Unavailable) && !wire.Is(err, wire.Internal)
+}
+
+// isCancelled reports whether the ledger has a cancellation of a lease's job from before a time. Zero means any time.
+func (c *Collector) isCancelled(ctx context.Context, l *lease.Lease, until record.Millis) bool {
+	job := l.Job.Ref()
+	entries, err := c.env.Ledger.Entries(ctx, wire.QueryRequest{Job: job, Kind: record.TypeCancel, Until: until, Limit: 1})
+	c.logPaymentError(l, err)
+	return slices.ContainsFunc(entries, func(e record.Signed[record.Entry]) bool {
+		return e.Value.Cancel != nil && e.Value.Cancel.Value.Job == job
+	})
+}
+
+// hasGatewayHadItsTime is like mayRedeem for a cancellation that the node has found in the ledger. A gateway that is
+// about to reconnect pays for the whole receipt, and the last voucher may cover far less.
+func (c *Collector) hasGatewayHadItsTime(ctx context.Context, l *lease.Lease) bool {
+	now := c.env.Now()
+	seen := l.NoteCancellation(now) // This bounds the wait if the ledger's clock is ahead.
+	return l.Payment().Stopped != 0 || now > seen+lease.RedeemAfter || c.isCancelled(ctx, l, now-lease.RedeemAfter)
 }
 
 // mayRedeem reports whether a gateway that has stopped the run has had its time to settle it.

@@ -2,6 +2,12 @@
 // uploads the snapshots and results. It knows nothing of bids, slots or the state of devices.
 //
 // An Executor is safe for concurrent use. Each run has a lock of its own.
+//
+// # Terms
+//
+//   - An interim receipt commits to the work of a task that its provider gives up unfinished.
+//   - A durable service runs under a chain of leases, each of which renews the one before.
+//   - To waive a lease is to give up the pay that the ledger already holds for it.
 package executor
 
 import (

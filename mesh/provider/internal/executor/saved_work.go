@@ -21,7 +21,7 @@ import (
 // signSavedWork returns the interim receipt for a run up to a snapshot, after uploading its trace. It returns nil if no
 // gateway would settle one. A service gets none, because its trace must hold every response.
 func (r *run) signSavedWork(ctx context.Context, gateway record.NodeID, s record.Snapshot) (*wire.SavedWork, error) {
-	if r.body.Service || gateway == r.ex.env.ID || !r.settlesSavedWork(ctx) {
+	if r.body.Service || !r.settlesSavedWork(ctx) {
 		return nil, nil
 	}
 	m, err := r.manifestAt(ctx, gateway, s)
@@ -111,6 +111,9 @@ func (r *run) uploadEvents(ctx context.Context, gateway record.NodeID, events []
 	b, err := blob.PutEncrypted(store.PutBytes, events)
 	if err != nil {
 		return record.Blob{}, err
+	}
+	if gateway == r.ex.env.ID { // A gateway on this node shares the blob store, and retires the blob itself.
+		return b, r.ex.erasures.AddOutput(r.l.Job, b.Ref)
 	}
 	defer store.Retire(b.Ref)
 	return b, errors.Join(r.ex.erasures.AddOutput(r.l.Job, b.Ref), store.PushAll(ctx, []record.Ref{b.Ref}, gateway, nil))

@@ -19,7 +19,8 @@ func (ex *Executor) reportActivity(l *lease.Lease, a wire.Activity) {
 	}
 }
 
-// Used implements sandbox.UsageListener.
+// Used meters the run's usage and reports its activity to the gateway. It returns false while the lease's payments do
+// not cover that usage, which pauses the guest. It implements sandbox.UsageListener.
 func (r *run) Used(u sandbox.Usage) bool {
 	paid := r.l.MeterSince(r.ex.env.Now(), func(billed sandbox.Usage) record.Usage {
 		return r.ex.usageWithRent(r.l, usageSince(u, billed))

@@ -3,6 +3,12 @@
 // A Lease has its gateway, its listeners, its payment and its result. It runs nothing itself: package executor runs its
 // task, and package collector secures its pay. All methods are safe for concurrent use, and call no other part of the
 // provider. Locks are taken in the order Provider, Table, Lease.
+//
+// # Terms
+//
+//   - The supervisor is the gateway that currently pays for a lease. A standby gateway can take its place.
+//   - A chain is the series of leases under which one durable service runs.
+//   - A session is a series of consecutive calls of one caller to such a service.
 package lease
 
 import (

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,8 @@ type Payment struct {
 	// Stopped is when the tenant cancelled the run, or zero. The tenant may then cut the lease itself.
 	Stopped record.Millis
 	Receipt *record.Receipt // set once the run has ended and its outputs are stored on this node
+
+	cancelSeen record.Millis // see NoteCancellation
 }
 
 const (
@@ -111,6 +114,14 @@ func (l *Lease) MarkPosted(n uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.payment.Posted = n
+}
+
+// NoteCancellation records that the ledger has a cancellation of the job, and returns when that was first seen.
+func (l *Lease) NoteCancellation(now record.Millis) record.Millis {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.payment.cancelSeen = cmp.Or(l.payment.cancelSeen, now)
+	return l.payment.cancelSeen
 }
 
 // RaiseReserve records the credits that the ledger proves to be set aside for a signed lease.
