@@ -50,7 +50,7 @@ func (w *worker) hasLostDir() bool {
 	return w.dir != "" && err != nil
 }
 
-// ensureCompiled makes the machine code of the run's module available to the tenant's worker, compiling the module if
+// ensureCompiled loads the machine code of the run's module into the tenant's worker, compiling the module if
 // necessary. If compilation ends the run, for example because the module is invalid or takes too long, ensureCompiled
 // returns the run's Result and true.
 func (p *Pool) ensureCompiled(
@@ -79,7 +79,24 @@ func (p *Pool) ensureCompiled(
 		p.cfg.Log.Warn("cannot link cached compiled module", "err", err)
 	}
 	w.linked[s.Module] = true
-	return end, false, nil
+	if end, err = p.load(ctx, w, s, h); err != nil || end.End != Exited {
+		return end, true, err
+	}
+	return Result{}, false, nil
+}
+
+// load has a worker read the machine code of a run's module, which takes about 100 ms for a Go program. The run's time
+// then does not depend on whether the worker has seen the module before, and no device memory is reserved meanwhile.
+func (p *Pool) load(ctx context.Context, w *worker, s Spec, h Host) (Result, error) {
+	p.activity.begin()
+	defer p.activity.end()
+	only := Spec{Module: s.Module, Limits: s.Limits}
+	body, err := frame.Encode(only)
+	if err != nil {
+		return Result{}, err
+	}
+	onlyReads := struct{ Host }{h} // Requests and notices wait for the run itself.
+	return p.serve(ctx, w, frame.TypeLoad, only, onlyReads, body)
 }
 
 // entry returns the cache directory for a tenant's compiled module. The path depends on the module's
@@ -177,7 +194,7 @@ func (p *Pool) runCompiler(ctx context.Context, c compilation) (Result, error) {
 	}
 	var end Result
 	if err == nil {
-		end, err = p.serve(ctx, w, only, c.host, body)
+		end, err = p.serve(ctx, w, frame.TypeStart, only, c.host, body)
 	}
 	w.end(errIdle)
 	<-w.gone

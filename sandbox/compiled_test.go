@@ -63,6 +63,37 @@ func TestCompiledOnce(t *testing.T) {
 	}
 }
 
+// A watchedHost notes when its run begins, because only the run itself asks for the channel that stops it.
+type watchedHost struct {
+	*testHost
+	runs, lateReads *atomic.Int32
+}
+
+func (h watchedHost) Stopping() <-chan struct{} {
+	h.runs.Add(1)
+	return nil
+}
+
+func (h watchedHost) Open(name string) (io.ReaderAt, error) {
+	h.lateReads.Add(h.runs.Load())
+	return h.testHost.Open(name)
+}
+
+func TestModuleIsLoadedBeforeItsRunBegins(t *testing.T) {
+	p := sandbox.NewPool(sandbox.Config{Dir: t.TempDir()})
+	wasm := large()
+	h := watchedHost{newHost(wasm), new(atomic.Int32), new(atomic.Int32)}
+	res, err := p.Execute(t.Context(), "alice", spec(wasm), h)
+	if err != nil || res.End != sandbox.Exited || h.runs.Load() != 1 || h.lateReads.Load() != 0 {
+		t.Errorf("%+v, %v, with %d runs and %d reads during them", res, err, h.runs.Load(), h.lateReads.Load())
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := p.Run(ctx); err != nil {
+		t.Error(err)
+	}
+}
+
 // A slowHost blocks in Open until the test releases it.
 type slowHost struct {
 	*testHost

@@ -98,7 +98,7 @@ func (p *Pool) ExecuteOn(ctx context.Context, tenant string, on record.DeviceSet
 		return Result{}, fmt.Errorf("run: %w", err)
 	}
 	defer leave()
-	res, err := p.serve(ctx, tw.w, s, h, body)
+	res, err := p.serve(ctx, tw.w, frame.TypeStart, s, h, body)
 	if err == nil && res.End != Cancelled && tw.w.hello.Driver && tw.w.isGone() {
 		err = p.blame(ctx, on)
 	} else if errors.Is(err, ErrWorkerLost) {
@@ -117,7 +117,8 @@ func (p *Pool) countResult(r Result, err error) (Result, error) {
 	return r, nil
 }
 
-func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte) (Result, error) {
+// serve begins a run with a frame of the given type, whose body encodes s, and serves the run until it ends.
+func (p *Pool) serve(ctx context.Context, w *worker, first frame.Type, s Spec, h Host, body []byte) (Result, error) {
 	r := &runSession{mailbox: mailbox{wake: make(chan struct{}, 1)}, w: w, h: h, limits: s.Limits,
 		sent:   make(chan struct{}),
 		replay: s.Replay.Size > 0,
@@ -150,7 +151,7 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 			<-cancelled
 		}
 	}()
-	err := w.conn.SendBody(frame.TypeStart, r.id, body)
+	err := w.conn.SendBody(first, r.id, body)
 	close(r.sent)
 	if err != nil {
 		w.end(err)
@@ -211,7 +212,7 @@ func (r *runSession) handleAll() (res Result, done bool, err error) {
 		}
 	}
 	for _, f := range r.take() {
-		if f.Type == frame.TypeDone {
+		if f.Type.IsLast() {
 			res, err = r.finish(f)
 			return res, true, err
 		}

@@ -243,7 +243,7 @@ func (w *worker) dispatch(f frame.Frame) error {
 	}
 	w.mu.Lock()
 	s := w.runs[f.Run]
-	if f.Type == frame.TypeDone {
+	if f.Type.IsLast() {
 		delete(w.runs, f.Run)
 	}
 	w.mu.Unlock()
@@ -328,7 +328,7 @@ func (m *mailbox) accept(f frame.Frame) error {
 		return nil
 	case frame.TypeAnswer:
 		return m.answeredLocked(f)
-	case frame.TypeDone:
+	case frame.TypeDone, frame.TypeLoaded:
 	default:
 		return fmt.Errorf("%w: unexpected frame type %d", errProtocol, f.Type)
 	}

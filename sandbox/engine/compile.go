@@ -11,7 +11,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// Compile compiles a module into Config.Dir for use by other processes. It does not run the module.
+// Compile compiles a module into Config.Dir for use by other processes, or loads it from there. The engine keeps the
+// machine code for its own runs. Compile does not run the module.
 func (e *Engine) Compile(ctx context.Context, module sandbox.Input, h sandbox.Host) sandbox.Result {
 	m, err := e.mods.get(ctx, module, h)
 	switch {

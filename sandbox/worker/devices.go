@@ -61,7 +61,8 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 
 // reportFaults makes the worker fail when one of its devices does.
 func (w *process) reportFaults(d *gpu.Device, index uint8) {
-	// The memory of any other device is the host's, whose limit is the tenant's to respect.
+	// A device without a driver, which is the CPU, fails only if the tenant exceeds the host's limit of memory. That is
+	// no fault of the device.
 	isBehindDriver := hasDriver(d.Info().Backend)
 	d.OnFault(func(why error) {
 		if inCompiler := errors.Is(why, gpu.ErrCompiler); inCompiler || isBehindDriver {
