@@ -21,5 +21,9 @@
 // runs an own kernel, and to check positions or integers whose range it cannot deduce. Results have the same bits on
 // every exact device.
 //
+// Kernels compute in float32, so an array consists of one or two float32 tensors, which the code calls its parts. Two
+// parts are the real and the imaginary part, or the limbs of large integers: their high and low 16 bits. The bounds of
+// integers are the range that the package has deduced for them without reading any element.
+//
 // Outside the sandbox the device is the CPU, so "go test" and debuggers work. Arrays are safe for concurrent use.
 package array

@@ -29,8 +29,8 @@ func (f bilinearFunc) of(a, b *Array, terms int) *Array {
 	return floats(f(a.tensor(), b.tensor()))
 }
 
-// estimate applies f to integers in floats, closely enough to tell a wrap. Where the terms are so large that their
-// rounding could hide one, it is infinite.
+// estimate computes f in floats, so that the caller can tell whether the exact integer result has overflowed int32. The
+// estimate is infinite where the terms are so large that their rounding could hide an overflow.
 func (f bilinearFunc) estimate(a, b *Array, terms int) *lazy.Tensor {
 	const trusted = 1 << 46 // A sum of terms whose magnitudes add up to this is off by much less than 2^31.
 	x, y := a.rounded(), b.rounded()

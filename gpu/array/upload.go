@@ -2,6 +2,7 @@ package array
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
 	"idlemesh/gpu/array/internal/lazy"
@@ -71,9 +72,8 @@ func (c *converter) convert(slice any) (DType, []byte) {
 	case []float32:
 		return Float32, lazy.Bytes(elements)
 	case []float64:
-		for _, x := range elements {
-			c.floats = append(c.floats, toFloat32(x))
-		}
+		c.floats = slices.Grow(c.floats, len(elements))[:len(elements)]
+		roundAll(c.floats, elements)
 		return Float32, lazy.Bytes(c.floats)
 	case []complex64:
 		for _, z := range elements {
@@ -100,6 +100,16 @@ func (c *converter) convert(slice any) (DType, []byte) {
 		return Int32, narrow(c, elements)
 	}
 	panic(fmt.Sprintf("array: no conversion from %T", slice))
+}
+
+// roundAll applies toFloat32. A call costs more than a conversion, so it makes one only for a number out of range.
+func roundAll(dst []float32, elements []float64) {
+	for i, x := range elements {
+		dst[i] = float32(x)
+		if size := math.Abs(x); size > math.MaxFloat32 || size < math.SmallestNonzeroFloat32 && size != 0 {
+			dst[i] = toFloat32(x)
+		}
+	}
 }
 
 func narrow[T uint8 | int32 | int64 | uint64 | int](c *converter, elements []T) []byte {

@@ -123,6 +123,3 @@ func diagonal(a *array.Array) *array.Array {
 func symmetric(a *array.Array) *array.Array {
 	return array.Where(isLower(a.Dim(0), a.Dim(0)), a, a.T())
 }
-
-// firstHalf returns where to divide n rows, which are more than a block. Only the last block is then incomplete.
-func firstHalf(n int) int { return (n + block) / (2 * block) * block }

@@ -88,8 +88,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// sides lie on both sides of a block and of a leaf.
-func sides() []int { return []int{0, 1, 2, 31, 32, 33, 70, 130} }
+// sides lie on both sides of a block, a triangle and a leaf.
+func sides() []int { return []int{0, 1, 2, 31, 32, 33, 64, 65, 130} }
 
 func shapes() [][2]int {
 	return [][2]int{{0, 0}, {3, 0}, {0, 3}, {1, 1}, {5, 3}, {3, 5}, {33, 33}, {40, 100}, {257, 65}, {290, 280}, {2100, 40}}

@@ -7,6 +7,12 @@ import (
 	"idlemesh/gpu/array"
 )
 
+// triangle takes the place of block in this file. These kernels do so little work that their launches would dominate.
+const triangle = 2 * block
+
+// firstHalf returns where to divide n rows, which are more than a triangle. Only the last one is then incomplete.
+func firstHalf(n int) int { return (n + triangle) / (2 * triangle) * triangle }
+
 // Cholesky returns the lower triangular l with l·lᵀ = a. It reads only the lower triangle of a.
 func Cholesky(a *array.Array) (l *array.Array, err error) {
 	defer named("Cholesky", &err)
@@ -23,7 +29,7 @@ func Cholesky(a *array.Array) (l *array.Array, err error) {
 
 func cholesky(a *array.Array) *array.Array {
 	n := a.Dim(0)
-	if n <= block {
+	if n <= triangle {
 		return part(array.Map(choleskyBlock, a, int32(n)), 0, n, 0, n)
 	}
 	half := firstHalf(n)
@@ -36,7 +42,7 @@ func cholesky(a *array.Array) *array.Array {
 // choleskyBlock returns the Cholesky factor of a matrix with n rows.
 //
 //idlemesh:kernel
-func choleskyBlock(a []float32, n int32) (l [block][block]float32) {
+func choleskyBlock(a []float32, n int32) (l [triangle][triangle]float32) {
 	for i := range n {
 		for j := range i + 1 {
 			rest := a[i*n+j]
@@ -85,7 +91,7 @@ func solveUpper(u, b *array.Array) *array.Array {
 // substituteRows solves l·x = b for each row b of a matrix, and returns the solutions as rows.
 func substituteRows(l, rows *array.Array) *array.Array {
 	n := l.Dim(0)
-	if n <= block {
+	if n <= triangle {
 		return array.Map(substituteBlock, array.Iota(rows.Dim(0)), rows, l, int32(n)).Slice(1, 0, n)
 	}
 	half := firstHalf(n)
@@ -97,7 +103,7 @@ func substituteRows(l, rows *array.Array) *array.Array {
 // substituteBlock solves a lower triangular system of n equations for one row of b.
 //
 //idlemesh:kernel
-func substituteBlock(row int32, b, l []float32, n int32) (x [block]float32) {
+func substituteBlock(row int32, b, l []float32, n int32) (x [triangle]float32) {
 	for i := range n {
 		rest := b[row*n+i]
 		for k := range i {

@@ -6,6 +6,14 @@
 //
 // The bits of a result depend neither on fusion nor on the layout in memory. Callers check shapes and resolve negative
 // axes. Errors travel through package abort. A Graph and its tensors are safe for concurrent use.
+//
+// # Terms
+//
+//   - A node is pending until the graph runs, and resident while its result is on the device.
+//   - A reader of a node is a pending node that has it as an input.
+//   - To fuse a node is to compute it inside its reader's command, so that its result never reaches memory.
+//   - A temporary is a small result that is assumed to be unreachable. It is computed again if that was wrong.
+//   - Words are a tensor of int32, as kernels take positions. All other tensors are float32.
 package lazy
 
 import (

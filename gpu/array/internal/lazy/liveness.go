@@ -46,7 +46,8 @@ type speculation struct {
 // with other small objects.
 type runToken struct{ _ *byte }
 
-// begin returns the token for a run with so many nodes, or nil if that must not speculate.
+// begin decides whether a run with so many nodes may guess that its results are unreachable, without a garbage
+// collection. If so, it returns a token for the handles of those results, and otherwise nil.
 func (s *speculation) begin(nodes int) *runToken {
 	if s.revived > maxRevived {
 		s.pause = pausedRuns

@@ -1,7 +1,12 @@
 package table
 
+import (
+	"encoding/binary"
+	"math/bits"
+)
+
 // Most rows of a large table are plain: they have only numbers such as -1.5e3, with one separator between them. This
-// file converts such a row in one pass over its bytes, for a seventh of the general path's fuel. It leaves any other
+// file converts such a row in one pass over its bytes, for a fraction of the general path's fuel. It leaves any other
 // row to that path, so it needs to know neither the other forms nor the errors.
 
 // traits are the properties of a number that the first pass takes note of.
@@ -25,7 +30,11 @@ const (
 type plainParser struct {
 	allowed []traits  // in each column
 	values  []float64 // of the last row
-	powers  [maxExponent + 1]float64
+	// onlyChecks leaves the values out, because the first pass needs none.
+	onlyChecks bool
+	// These tables have powers of ten. Their lengths are powers of two, so that a masked index needs no check.
+	powers [32]float64
+	scales [16]uint64
 }
 
 // resize prepares for rows of so many cells. The caller then sets the traits that it allows.
@@ -38,68 +47,105 @@ func (p *plainParser) resize(width int) {
 	power := 1.0
 	for i := range p.powers {
 		p.powers[i] = power
+		if i < len(p.scales) {
+			p.scales[i] = uint64(power)
+		}
 		power *= 10
 	}
 }
 
-// parse returns the bytes of the plain row at the start of a text, or zero. The text must end with a line feed.
+// wordSize is the number of bytes that parse reads at a time. They may reach beyond the last line feed.
+const wordSize = 8
+
+// leadingDigits takes eight bytes of text, and returns how many digits they begin with. It also returns a word that
+// has the values of those digits in its last bytes, and zeros before them.
+func leadingDigits(word uint64) (n int, digits uint64) {
+	const ones = 0x0101_0101_0101_0101
+	word ^= '0' * ones
+	others := (word + (0x80-10)*ones | word) & (0x80 * ones)
+	n = bits.TrailingZeros64(others) >> 3
+	half := uint(32-4*n) & 63 // Two shifts can clear the word without a branch.
+	return n, word << half << half
+}
+
+// valueOf returns the number whose eight digits are the bytes of a word. It joins them in pairs, three times.
+func valueOf(digits uint64) uint64 {
+	pairs := digits * (10<<8 + 1) >> 8 & 0x00ff_00ff_00ff_00ff
+	fours := pairs * (100<<16 + 1) >> 16 & 0x0000_ffff_0000_ffff
+	return fours * (10000<<32 + 1) >> 32
+}
+
+// parse returns the bytes of the plain row at the start of a text, or zero. The text must have a line feed, and
+// wordSize bytes after that. The signs and lengths of numbers are unpredictable, so parse avoids branching on them.
 func (p *plainParser) parse(text []byte, separator byte) int {
-	at := 0
+	at, last, onlyChecks := 0, len(p.allowed)-1, p.onlyChecks
 	for column, allowed := range p.allowed {
-		isNegative := text[at] == '-'
-		if isNegative {
-			at++
-		}
+		minus := (uint64(text[at]^'-') - 1) >> 63
+		at += int(minus)
 		start, mantissa, exponent, found := at, uint64(0), 0, traits(0)
 		for digit := text[at] - '0'; digit <= 9; digit = text[at] - '0' {
 			mantissa = 10*mantissa + uint64(digit)
 			at++
 		}
-		digits := at - start
-		if text[at] == '.' {
+		whole, next := at-start, text[at]
+		if next == '.' {
 			at++
-			point := at
-			for digit := text[at] - '0'; digit <= 9; digit = text[at] - '0' {
-				mantissa = 10*mantissa + uint64(digit)
-				at++
+			found = isDecimal
+			for n := wordSize; n == wordSize; {
+				var digits uint64
+				n, digits = leadingDigits(binary.LittleEndian.Uint64(text[at : at+wordSize]))
+				if !onlyChecks {
+					mantissa = mantissa*p.scales[n&15] + valueOf(digits)
+				}
+				at += n
+				exponent -= n
 			}
-			exponent, found = point-at, isDecimal
+			next = text[at]
 		}
-		if digits == 0 || digits-exponent > maxDigits {
+		if whole == 0 || whole-exponent > maxDigits {
 			return 0
 		}
-		if text[at] == 'e' || text[at] == 'E' {
+		if next|0x20 == 'e' {
 			power, size := parseExponent(text[at+1:])
 			if exponent += power; size == 0 || exponent < -maxExponent || exponent > maxExponent {
 				return 0
 			}
 			at, found = at+1+size, isDecimal
+			next = text[at]
 		}
-		if found == 0 && mantissa >= safeFloat32 {
-			found = isLarge
+		if allowed != anyTraits && traitsOf(found, mantissa, at-start)&^allowed != 0 {
+			return 0
 		}
-		if at-start > shortNumberLen {
-			found |= isLong
-		}
-		if column == len(p.allowed)-1 {
+		if column == last {
 			separator = '\n'
 		}
-		if text[at] != separator || found&^allowed != 0 {
+		if next != separator {
 			return 0
 		}
 		at++
+		if onlyChecks {
+			continue
+		}
 		value := float64(int64(mantissa))
-		if exponent < 0 {
-			value /= p.powers[-exponent]
+		if exponent <= 0 {
+			value /= p.powers[-exponent&31]
 		} else {
-			value *= p.powers[exponent]
+			value *= p.powers[exponent&31]
 		}
-		if isNegative {
-			value = -value
-		}
-		p.values[column] = value
+		p.values[column] = value * float64(1-2*int64(minus))
 	}
 	return at
+}
+
+// traitsOf adds the traits that follow from a number's digits and from its size in bytes.
+func traitsOf(found traits, mantissa uint64, size int) traits {
+	if found == 0 && mantissa >= safeFloat32 {
+		found = isLarge
+	}
+	if size > shortNumberLen {
+		found |= isLong
+	}
+	return found
 }
 
 // parseExponent returns the value and the bytes of an exponent with a sign and two digits, as printf writes it. Its

@@ -26,7 +26,7 @@ type recordReader struct {
 	skipped   int // the number of lines so far that csv has not read
 	comments  int // before the first row
 	line      int // of the last row
-	wholeSize int // the bytes of the whole lines in the buffer, or zero if they have not been counted
+	wholeSize int // the bytes of the whole lines that parse may read, or zero if they have not been counted
 
 	emptyRows  tally // that have separators or quotes, but no values
 	blankLines tally // between two rows
@@ -156,12 +156,12 @@ func (r *recordReader) next() []string {
 func (r *recordReader) nextPlain() []float64 {
 	buffered, _ := r.text.Peek(r.text.Buffered())
 	if r.wholeSize == 0 {
-		r.wholeSize = bytes.LastIndexByte(buffered, '\n') + 1
+		r.wholeSize = bytes.LastIndexByte(buffered[:max(0, len(buffered)-wordSize)], '\n') + 1
 	}
 	if r.wholeSize == 0 {
 		return nil
 	}
-	size := r.plain.parse(buffered[:r.wholeSize], byte(r.separator))
+	size := r.plain.parse(buffered, byte(r.separator))
 	if size == 0 {
 		return nil
 	}

@@ -44,6 +44,7 @@ type column struct {
 func Scan(file *io.SectionReader, name string) *Table {
 	s := scanner{Table: &Table{file: file}, records: newRecordReader(file), isNamed: name != ""}
 	s.shortest.cells = math.MaxInt
+	s.records.plain.onlyChecks = true
 	cells := s.records.next()
 	if cells != nil && (s.isNamed || s.isHeader(cells)) {
 		s.readHeader(cells, name)

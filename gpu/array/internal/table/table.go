@@ -3,6 +3,12 @@
 // Scan reads the file once to find its shape and its type, and to check every cell. The cells are then read in a second
 // pass. What is skipped gets a notice, and what could have two meanings is refused through package abort. A Table is
 // not safe for concurrent use.
+//
+// # Terms
+//
+//   - A cell is one field of a row.
+//   - A plain row has only unquoted numbers, and takes a fast path.
+//   - A notice is a warning that is printed once, and that does not stop the program.
 package table
 
 import (
