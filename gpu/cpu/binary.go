@@ -85,7 +85,8 @@ func transposedAxis(c *kernel.Command) int {
 	return -1
 }
 
-// binaryTile computes tile i of the planes that the transposed axis and L span.
+// binaryTile computes tile i of a command with a transposed operand. A tile's rows run along the axis in which that
+// operand is dense, and its columns along the result's innermost axis, L.
 func (o *call) binaryTile(i int) {
 	out, across := denseAxes(o.c), transposedAxis(o.c)
 	x, y := binaryAxes(o.c)

@@ -16,6 +16,7 @@ func (o *call) cast() {
 }
 
 func (o *call) castRange(lo, hi int) {
+	lo += o.castSIMD(lo, hi)
 	switch from, to := o.c.A.Type, o.c.Dst.Type; {
 	case from == kernel.I32 && to == kernel.F32:
 		dst := floats(o.dst)[lo:hi]

@@ -8,6 +8,9 @@
 // Each process tests the assembly kernels before it uses them, and falls back to the next instruction set if one is
 // wrong: see instruction_set.go.
 //
+// A command has up to four sizes, M, N, K and L, whose meaning kernel.Specs gives for each kernel. In an elementwise
+// kernel they are the axes of the result, from the outermost to the innermost.
+//
 // # Matmul paths
 //
 // The function call.run in run.go dispatches each command. A matmul then takes one of several paths, which depends on

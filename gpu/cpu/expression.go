@@ -16,6 +16,8 @@ type program struct {
 	length   int
 	operands [3]axes
 	planeLen [3]int
+
+	accumulator accumulatorProgram
 }
 
 func (p *program) decode(c *kernel.Command) {
@@ -24,6 +26,7 @@ func (p *program) decode(c *kernel.Command) {
 		p.code[p.length] = in
 		p.length++
 	}
+	p.accumulator.translate(p.code[:p.length])
 	for i := range p.operands {
 		x := &p.operands[i]
 		*x, p.planeLen[i] = axes{n: denseAxes(c).n}, 1
@@ -46,20 +49,36 @@ func (o *call) expressionSpan(lo, hi int) {
 	s := o.getScratch()
 	defer o.scratch.Put(s)
 	s.a = grow(s.a, kernel.MaxStack*expressionRun)
-	for l := int(o.c.L); lo < hi; {
-		end := min(hi, lo+expressionRun)
-		if l >= 2*shortRow { // Within one row, no operand needs to be gathered.
-			end = min(end, lo+l-lo%l)
-		}
+	if o.expressionSIMD(lo, hi, s) {
+		return
+	}
+	for lo < hi {
+		end := o.endOfRun(lo, hi)
 		o.evaluate(floats(o.dst)[lo:end], lo, s.a)
 		lo = end
 	}
 }
 
+// endOfRun returns the end of the elements from lo on that are computed together.
+func (o *call) endOfRun(lo, hi int) int {
+	end := min(hi, lo+expressionRun)
+	if l := int(o.c.L); l >= 2*shortRow { // Within one row, no operand needs to be gathered.
+		end = min(end, lo+l-lo%l)
+	}
+	return end
+}
+
+// load returns what a load instruction gives for the elements from lo on, as axes.read does.
+func (o *call) load(in kernel.Instruction, buffer []float32, lo int) []float32 {
+	x, plane := in.Arg/kernel.MaxPlanes, int(in.Arg%kernel.MaxPlanes)
+	operand := floats([...][]uint32{o.a, o.b, o.d}[x])
+	return o.program.operands[x].read(buffer, operand[plane*o.program.planeLen[x]:], lo)
+}
+
 // evaluate runs the program on the elements from lo on. A value on the stack has the length of dst, or one element that
 // stands for all. Only the last instruction writes to dst, which may therefore be an operand.
 func (o *call) evaluate(dst []float32, lo int, registers []float32) {
-	p, operands := &o.program, [...][]uint32{o.a, o.b, o.d}
+	p := &o.program
 	var stack [kernel.MaxStack][]float32
 	depth, stored := 0, false
 	for i, in := range p.code[:p.length] {
@@ -75,9 +94,8 @@ func (o *call) evaluate(dst []float32, lo int, registers []float32) {
 		}
 		switch in.Op {
 		case kernel.OpLoad:
-			x, plane := in.Arg/kernel.MaxPlanes, int(in.Arg%kernel.MaxPlanes)
 			register := result(0, len(dst))
-			stack[depth-1] = p.operands[x].read(register, floats(operands[x])[plane*p.planeLen[x]:], lo)
+			stack[depth-1] = o.load(in, register, lo)
 		case kernel.OpDup:
 			stack[depth] = stack[depth-1]
 			depth++

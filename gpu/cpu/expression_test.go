@@ -1,6 +1,7 @@
 package cpu
 
 import (
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -27,10 +28,73 @@ func FuzzExpression(f *testing.F) {
 			in[i] = numbers(rand.New(rand.NewPCG(1, uint64(i))), int(size/4), true)
 		}
 		c.C.Buffer = 1
-		if !slices.Equal(compute(t, c, in, avx2), compute(t, c, in, plainGo)) {
+		want := compute(t, c, in, plainGo)
+		if !slices.Equal(compute(t, c, in, avx2), want) || !slices.Equal(compute(t, c, in, avx512), want) {
 			t.Errorf("program %x has other bits with SIMD", program)
 		}
 	})
+}
+
+// randomProgram returns a program of random instructions that the kernel accepts, and that reads A, B and C.
+func randomProgram(r *rand.Rand) kernel.Expr {
+	for {
+		var code []byte
+		for depth, length := 0, 4+r.IntN(kernel.MaxProgram); depth != 1 || len(code) < length; {
+			switch kind := r.IntN(12); {
+			case kind < 3 && depth < kernel.MaxStack:
+				code, depth = append(code, kernel.Load(r.IntN(3), r.IntN(2))...), depth+1
+			case kind == 3 && depth < kernel.MaxStack:
+				code, depth = append(code, kernel.Constant(float32(r.IntN(5)-2)/2)...), depth+1
+			case kind == 4 && depth > 0 && depth < kernel.MaxStack:
+				code, depth = append(code, kernel.OpDup), depth+1
+			case kind == 5 && depth > 2:
+				code, depth = append(code, kernel.OpSelect), depth-2
+			case kind == 6 && depth > 0:
+				code = append(code, kernel.OpUnary+1+byte(r.IntN(int(kernel.Sign))))
+			case kind > 6 && depth > 1:
+				code, depth = append(code, kernel.OpBinary+1+byte(r.IntN(int(kernel.LessOrEqual)))), depth-1
+			}
+		}
+		c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, L: 1, Params: kernel.Expr(code).Params()}
+		if sizes, _ := c.Layout(); !slices.Contains(sizes[:], 0) {
+			return kernel.Expr(code)
+		}
+	}
+}
+
+func TestRandomExpressionsHaveTheSameBitsWithSIMD(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	for range 1500 {
+		program := randomProgram(r)
+		c := kernel.Command{Op: kernel.Expression, Flags: uint16(r.IntN(1<<12) & r.IntN(1<<12)), M: 1, N: 2, K: 2,
+			L: uint32(1 + r.IntN(1<<r.IntN(12))), Params: program.Params(), C: kernel.Operand{Buffer: 1}}
+		sizes, _ := c.Layout()
+		var in [4][]float32
+		for i, size := range sizes {
+			in[i] = numbers(r, int(size/4), true)
+			for j := 0; j < len(in[i]); j += 1 + r.IntN(5) { // Equal operands tell the comparisons apart.
+				in[i][j] = float32(r.IntN(3)) * float32(1-2*r.IntN(2))
+			}
+		}
+		want := compute(t, c, in, plainGo)
+		for _, set := range []int{avx2, avx512} {
+			if !slices.Equal(compute(t, c, in, set), want) {
+				t.Fatalf("program %x with flags %#x and L=%d has other bits with set %d", program, c.Flags, c.L, set)
+			}
+		}
+	}
+}
+
+func TestCastsOfIntegersHaveTheSameBitsWithSIMD(t *testing.T) {
+	a := numbers(rand.New(rand.NewPCG(5, 6)), 4099, true)
+	copy(a, []float32{0x1p31, -0x1p31, 0x1p31 - 128, -0x1p31 - 256, 1e30, -0.9, 0.9, float32(math.Inf(-1))})
+	for _, types := range [][2]kernel.DType{{kernel.F32, kernel.I32}, {kernel.I32, kernel.F32}} {
+		c := kernel.Command{Op: kernel.Cast, M: 1, N: uint32(len(a))}
+		c.A.Type, c.Dst.Type = types[0], types[1]
+		if in := [4][]float32{a, a}; !slices.Equal(compute(t, c, in, avx2), compute(t, c, in, plainGo)) {
+			t.Errorf("the cast from %v has other bits with SIMD", types[0])
+		}
+	}
 }
 
 func TestGraphKernelsMakeTheSameBits(t *testing.T) {
@@ -79,6 +143,33 @@ func TestReductionOfColumnsHasTheBitsOfEachAlone(t *testing.T) {
 			if want := math.Float32bits(canon(reduceStrided(f, a[i/k*n*k+i%k:], n, k))); got != want {
 				t.Fatalf("function %d, element %d: got %#x, want %#x", f, i, got, want)
 			}
+		}
+	}
+}
+
+// BenchmarkExpression runs a program of 11 operations on operands that fit in the L1 cache, in L2, and in neither.
+func BenchmarkExpression(b *testing.B) {
+	half := kernel.Constant(0.5)
+	floor := func(x kernel.Expr) kernel.Expr { return x.Mul(half).Apply(kernel.Floor) }
+	sum := floor(kernel.Load(1, 0)).Add(floor(kernel.Load(2, 0)))
+	program := kernel.Load(0, 0).Add((sum + floor(kernel.Expr([]byte{kernel.OpDup})).Mul(half)).Sub("").Mul(half))
+	for _, set := range []int{avx2, avx512} {
+		for _, n := range []int{1 << 11, 1 << 13, 1 << 22} {
+			b.Run(fmt.Sprint("set=", set, "/n=", n), func(b *testing.B) {
+				d := newBackend(0, featuresUpTo(set))
+				defer d.Close()
+				c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, L: uint32(n), Params: program.Params()}
+				for _, o := range []*kernel.Operand{&c.Dst, &c.A, &c.B, &c.C} {
+					o.Buffer, _ = d.Alloc(uint64(4 * n))
+					_ = d.Zero(o.Buffer)
+				}
+				b.SetBytes(int64(16 * n))
+				for b.Loop() {
+					if err := d.Launch(nil, []kernel.Command{c}); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
 		}
 	}
 }

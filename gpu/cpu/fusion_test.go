@@ -53,7 +53,8 @@ func TestPipelinesMatchSequentialExecution(t *testing.T) {
 			row := uint32(pick(r.IntN(4) == 0, 120, 150))
 			c := kernel.Command{Dst: operand(), A: operand(), B: operand(), M: n / row, N: row}
 			c.Op = []kernel.Op{kernel.Add, kernel.Mul, kernel.Unary, kernel.Binary, kernel.Softmax, kernel.LayerNorm,
-				kernel.RMSNorm, kernel.Expression, kernel.Copy, kernel.Random, kernel.Reduce, kernel.RoPE}[r.IntN(12)]
+				kernel.RMSNorm, kernel.Expression, kernel.Copy, kernel.Random, kernel.Reduce, kernel.RoPE,
+				kernel.Cast}[r.IntN(13)]
 			switch c.Op {
 			case kernel.Add, kernel.Mul:
 				c.Flags = uint16(r.IntN(2)) * kernel.ByRow
@@ -77,6 +78,9 @@ func TestPipelinesMatchSequentialExecution(t *testing.T) {
 				c.A, c.B, c.Params[kernel.RandomDistribution] = kernel.Operand{}, kernel.Operand{}, kernel.Normal
 			case kernel.Reduce:
 				c.B, c.K, c.Params[0] = kernel.Operand{}, 1, kernel.ReduceSum
+			case kernel.Cast:
+				c.B = kernel.Operand{}
+				[]*kernel.Operand{&c.A, &c.Dst}[r.IntN(2)].Type = []kernel.DType{kernel.I32, kernel.BF16}[r.IntN(2)]
 			case kernel.Softmax:
 				c.B = kernel.Operand{}
 			case kernel.LayerNorm:

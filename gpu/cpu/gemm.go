@@ -200,6 +200,8 @@ type scratch struct {
 	results    []float32 // results of the chunks of attentionPacked
 	unfolder   unfolder
 	queue      stealingQueue
+	//lint:ignore U1000 Only amd64 uses it.
+	table *valueTable
 	// These arrays hold the byte offsets of a chunk's KV cache pages and of some more, in B and after expansion.
 	offsets, expanded [32]int
 	//lint:ignore U1000 Only the NEON kernels use it.

@@ -14,7 +14,7 @@ type pipeline struct {
 const pipelineBlock = 1 << 13
 
 // maxStages is the most commands in a pipeline.
-const maxStages = 8
+const maxStages = 16
 
 // A stage describes how a command accesses memory.
 type stage struct {
@@ -30,6 +30,10 @@ func stageOf(c *kernel.Command) stage {
 	s := stage{n: int(c.M) * int(c.N), row: 1}
 	switch c.Op {
 	case kernel.Unary, kernel.Add, kernel.Mul, kernel.Copy:
+	case kernel.Cast:
+		if c.A.Type != kernel.F32 && c.A.Type != kernel.I32 || c.Dst.Type != kernel.F32 && c.Dst.Type != kernel.I32 {
+			return stage{}
+		}
 	case kernel.Softmax, kernel.LayerNorm, kernel.RMSNorm:
 		s.row = int(c.N)
 	case kernel.RoPE:
@@ -138,6 +142,8 @@ func (o *call) runStage(lo, hi int) {
 		o.binarySpan(lo, hi)
 	case kernel.Expression:
 		o.expressionSpan(lo, hi)
+	case kernel.Cast:
+		o.castRange(lo, hi)
 	case kernel.Copy:
 		o.copy(lo, hi)
 	case kernel.Random:

@@ -380,6 +380,23 @@ func (o *call) chooseSIMD(dst, condition, yes, no []float32) int {
 	return n
 }
 
+// castSIMD converts a prefix of the elements from lo to hi, and returns the length of that prefix.
+func (o *call) castSIMD(lo, hi int) int {
+	n := (hi - lo) &^ 7
+	from, to := o.c.A.Type, o.c.Dst.Type
+	switch {
+	case !o.simd || n == 0:
+		return 0
+	case from == kernel.I32 && to == kernel.F32:
+		toFloat8(n, &floats(o.dst)[lo], &ints(o.a)[lo])
+	case from == kernel.F32 && to == kernel.I32:
+		toInt8(n, &ints(o.dst)[lo], &floats(o.a)[lo])
+	default:
+		return 0
+	}
+	return n
+}
+
 // fmaSIMD computes a prefix of the result of call.fma, and returns the length of that prefix.
 func (o *call) fmaSIMD(dst, a, b, c []float32) int {
 	n := len(dst) &^ 7

@@ -125,37 +125,3 @@ func (o *call) rotary(i int) {
 		o.add(dst[at:end], dst[at:end], products[:end-at])
 	}
 }
-
-// maxShortRow is the length up to which a call for each row would cost more than copying it.
-const maxShortRow = 16
-
-// getShortRows is getRows for the rows from lo to hi of a float32 table with few columns.
-func (o *call) getShortRows(lo, hi int) {
-	n, size := int(o.c.N), o.c.K
-	dst, table := o.dst[lo*n:hi*n], o.a
-	if n == 1 {
-		getElements(dst, table[:size], ints(o.b)[lo:hi])
-		return
-	}
-	for i, id := range ints(o.b)[lo:hi] {
-		if id < 0 || uint32(id) >= size {
-			o.getRows(lo + i)
-			continue
-		}
-		to := row(dst, i, n)
-		for j, word := range row(table, int(id), n) {
-			to[j] = word
-		}
-	}
-}
-
-func getElements(dst, table []uint32, ids []int32) {
-	dst = dst[:len(ids)]
-	for i, id := range ids {
-		word := uint32(0x7fc00000)
-		if uint(id) < uint(len(table)) {
-			word = table[id]
-		}
-		dst[i] = word
-	}
-}

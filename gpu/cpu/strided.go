@@ -63,6 +63,28 @@ func (x *axes) read(buffer, operand []float32, lo int) []float32 {
 func (x *axes) gatherInPlane(dst, operand []float32, lo int) {
 	l, step := x.n[alongL], x.stride[alongL]
 	at, left, carry := x.offset(lo), l-lo%l, x.stride[alongK]-l*step
+	if l >= lanes && step <= 1 {
+		for len(dst) > 0 {
+			row := dst[:min(left, len(dst))]
+			if step == 1 {
+				copy(row, operand[at:])
+			} else {
+				fillWith(row, operand[at])
+			}
+			dst = dst[len(row):]
+			at, left = at+left*step+carry, l
+		}
+		return
+	}
+	if rows := len(dst)/l - 1; rows >= lanes { // A loop along a short row would cost more than its body.
+		x.gatherInPlane(dst[:left], operand, lo)
+		at += left*step + carry
+		for j := range l {
+			copyStrided(dst[left+j:], l, operand[at+j*step:], x.stride[alongK], rows)
+		}
+		done := left + rows*l
+		dst, at, left = dst[done:], at+rows*x.stride[alongK], l
+	}
 	for i := range dst {
 		dst[i] = operand[at]
 		at += step
@@ -71,6 +93,22 @@ func (x *axes) gatherInPlane(dst, operand []float32, lo int) {
 			at, left = at+carry, l
 		}
 	}
+}
+
+func copyStrided(to []float32, toStride int, from []float32, fromStride, n int) {
+	for i, j := 0, 0; n > 0; n-- {
+		to[i] = from[j]
+		i += toStride
+		j += fromStride
+	}
+}
+
+func fillWith(dst []float32, x float32) {
+	four := [4]float32{x, x, x, x}
+	for ; len(dst) >= len(four); dst = dst[len(four):] {
+		*(*[4]float32)(dst) = four
+	}
+	copy(dst, four[:])
 }
 
 // transposeMatrix copies element (i, j) of a matrix with the given rows and columns to element (j, i) of another.

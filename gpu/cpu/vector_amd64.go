@@ -819,6 +819,26 @@ func sincos8(n int, sin *float32, cos *float32, a *float32, scale float64)
 //go:noescape
 func boxMuller8(pairs int, v *float32)
 
+// runSteps8 runs steps up to the first stepEnd, on so many vectors of each value.
+//
+//go:noescape
+func runSteps8(vectors int, steps *[3]uint8, values *[2]int)
+
+// runSteps16 runs steps up to the first stepEnd, on so many vectors of each value.
+//
+//go:noescape
+func runSteps16(vectors int, steps *[3]uint8, values *[2]int)
+
+// toFloat8 converts n integers, a multiple of 8.
+//
+//go:noescape
+func toFloat8(n int, dst *float32, a *int32)
+
+// toInt8 truncates n numbers, a multiple of 8, to the range of int32. NaN becomes zero.
+//
+//go:noescape
+func toInt8(n int, dst *int32, a *float32)
+
 // prefetchRow asks for n elements, at least one, to be loaded into the L2 cache.
 //
 //go:noescape

@@ -32,6 +32,8 @@ func (o *call) addSpacedSIMD(_, _ []float32, _ int) int { return 0 }
 
 func (o *call) chooseSIMD(_, _, _, _ []float32) int { return 0 }
 
+func (o *call) castSIMD(_, _ int) int { return 0 }
+
 func (o *call) fmaSIMD(_, _, _, _ []float32) int { return 0 }
 
 func (o *call) maxOrNaN(v []float32) float32 { return maxOrNaN(v) }
@@ -61,6 +63,15 @@ func (o *call) transposeMatrix(to []float32, toStride int, from []float32, fromS
 }
 
 func prefetchRow(int, *float32) {}
+
+type (
+	accumulatorProgram struct{}
+	valueTable         struct{}
+)
+
+func (*accumulatorProgram) translate([]kernel.Instruction) {}
+
+func (o *call) expressionSIMD(_, _ int, _ *scratch) bool { return false }
 
 type tiledPass struct{}
 

@@ -21,6 +21,8 @@ type columnDecoder struct {
 	// there.
 	transposed map[int]Mem
 	halves     map[int]Mem
+	// inRegisters is like transposed, for data that stays in registers. It is nil except for a single row with AVX2.
+	inRegisters map[int][]reg.VecVirtual
 }
 
 func (c *columnDecoder) at(column, offset int) Mem {
@@ -51,10 +53,24 @@ func (c *columnDecoder) word(offset, bytes, i int) Mem {
 			quarters[0][column], quarters[1][column] = c.gather(column, offset, bytes)
 		}
 		for _, q := range quarters[:bytes/16] {
-			c.transpose(q)
+			for _, v := range c.transpose(q) {
+				c.spill(v)
+			}
 		}
 	}
 	return c.transposed[offset].Offset(i / 4 * c.size())
+}
+
+// wordInRegister is like word for 16 bytes that are used only by the next groups, and so need not be stored.
+func (c *columnDecoder) wordInRegister(offset, i int) reg.VecVirtual {
+	if c.inRegisters[offset] == nil {
+		var q [4]reg.VecVirtual
+		for column := range q {
+			q[column], _ = c.gather(column, offset, 16)
+		}
+		c.inRegisters[offset] = c.transpose(q)
+	}
+	return c.inRegisters[offset][i/4]
 }
 
 // gather emits code that loads 16 or 32 bytes from the weight blocks of matrix columns column, column+4 and so on,
@@ -88,23 +104,28 @@ func (c *columnDecoder) gather(column, offset, bytes int) (first, rest reg.VecVi
 }
 
 // transpose emits a 4×4 transpose of 32-bit words across the four registers in q, separately for each 128-bit lane.
-// The four resulting vectors are stored in the kernel's scratch buffer.
-func (c *columnDecoder) transpose(q [4]reg.VecVirtual) {
-	for _, mix := range []func(...Op){VPUNPCKLDQ, VPUNPCKHDQ} {
-		x, y, v := c.vector(), c.vector(), c.vector()
-		mix(q[1], q[0], x)
-		mix(q[3], q[2], y)
-		VPUNPCKLQDQ(y, x, v)
-		c.spill(v)
-		VPUNPCKHQDQ(y, x, v)
-		c.spill(v)
-	}
+// It overwrites q, and returns the four results.
+func (c *columnDecoder) transpose(q [4]reg.VecVirtual) []reg.VecVirtual {
+	x, y := c.vector(), c.vector()
+	VPUNPCKLDQ(q[1], q[0], x)
+	VPUNPCKLDQ(q[3], q[2], y)
+	VPUNPCKHDQ(q[1], q[0], q[0])
+	VPUNPCKHDQ(q[3], q[2], q[2])
+	VPUNPCKLQDQ(y, x, q[1])
+	VPUNPCKHQDQ(y, x, q[3])
+	VPUNPCKLQDQ(q[2], q[0], x)
+	VPUNPCKHQDQ(q[2], q[0], q[2])
+	return []reg.VecVirtual{q[1], q[3], x, q[2]}
 }
 
 // extract emits code that computes v = (from >> by) & mask in each 32-bit SIMD lane. A negative shift count shifts
 // left.
 func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.VecVirtual {
-	if !c.wide || by == 0 && mask == -1 {
+	if pinned := c.pinned[mask]; pinned != nil && by == 0 {
+		VPAND(from, pinned, v)
+		return v
+	}
+	if !c.wide && !IsRegister(from) || by == 0 && mask == -1 {
 		VMOVUPS(from, v)
 		from = v
 	}
@@ -203,6 +224,13 @@ func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 		return c.extract(c.word(offset, 32, e%32), shift-f.to, f.mask(), v)
 	}
 	switch fields := fieldsOf[c.t]; {
+	case c.t == kernel.Q4K && c.inRegisters != nil:
+		offset, shift := fields[0].place(e / 32)
+		if e%32 < 16 { // The registers have room for only half of a run.
+			c.extract(c.word(offset, 16, e%16), shift, fields[0].mask(), v)
+		} else {
+			c.extract(c.wordInRegister(offset+16, e%16), shift, fields[0].mask(), v)
+		}
 	case fields != nil:
 		take(fields[0], v)
 		if len(fields) > 1 {

@@ -58,8 +58,7 @@ func (c constants) horner(x reg.VecVirtual, coefficients ...float32) reg.VecVirt
 }
 
 // elementaryKernels emits the functions of the unary kernel that need no exponential, and their users.
-func elementaryKernels() {
-	c := constants{}
+func elementaryKernels(c constants) {
 	round := func(mode uint64) func(x reg.VecVirtual) {
 		return func(x reg.VecVirtual) { VROUNDPS(Imm(mode), x, x) }
 	}

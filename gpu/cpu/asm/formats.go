@@ -22,6 +22,8 @@ type decoder struct {
 	b      reg.Register
 	tables map[[16]uint32]Mem // constant vectors already emitted, keyed by content
 	held   []Mem              // addresses of constants that stay in registers Z31, Z30, ...
+	// pinned has the registers in which AVX2 code keeps constants that repeat one word, by that word.
+	pinned map[int]reg.VecVirtual
 }
 
 func (r *decoder) vector() reg.VecVirtual {
@@ -75,9 +77,12 @@ func eachByte(b int) func(int) int { return all(b * 0x01010101) }
 func constRegister(i int) reg.Register { return reg.Vector.Lookup(reg.Index(31-i), reg.S512) }
 
 // constant returns an operand that holds a constant vector. With AVX-512, which has registers to spare, the operand
-// is a register. With AVX2 it is a memory address.
+// is a register. With AVX2 it is a memory address, unless the constant is pinned.
 func (r *decoder) constant(word func(lane int) int) Op {
 	m := r.table(word)
+	if pinned := r.pinned[word(0)]; pinned != nil && m == r.table(all(word(0))) {
+		return pinned
+	}
 	if !r.wide {
 		return m
 	}

@@ -16,7 +16,7 @@ func main() {
 	ofWeights := flag.Bool("weights", false, "generate the gemm_gguf kernels instead of the others")
 	flag.Parse()
 	ConstraintExpr("amd64")
-	pass.Compile = pass.Concat(pass.Compile, pass.FunctionPass(encodeAVXVNNI))
+	pass.Compile = pass.Concat(pass.Compile, pass.FunctionPass(checkRegisters), pass.FunctionPass(encodeAVXVNNI))
 	if *ofWeights {
 		weights()
 		Generate()
@@ -72,7 +72,10 @@ func main() {
 	updateState(16, YMM)
 	updateState(32, YMM)
 	updateState(128, ZMM)
-	elementaryKernels()
+	shared := constants{}
+	elementaryKernels(shared)
+	accumulatorKernels(shared)
+	castKernels(shared)
 	prefetchKernel()
 	Generate()
 }

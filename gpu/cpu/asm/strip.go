@@ -6,6 +6,8 @@ import (
 	. "github.com/mmcloughlin/avo/build"
 	. "github.com/mmcloughlin/avo/operand"
 	"github.com/mmcloughlin/avo/reg"
+
+	"idlemesh/gpu/kernel"
 )
 
 // stripColumns is the row stride of the quantized matmul kernel's output buffer, and stripScratch is the size of its
@@ -29,12 +31,12 @@ func (r *decoder) strip() {
 	k, a, ahead := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("ahead"), GP64())
 	JMP(LabelRef("constants"))
 	Label("start")
-	if r.vnni {
+	if r.vnni || !r.wide {
 		CMPQ(Load(Param("rows"), GP64()), U8(1))
 		JNE(LabelRef("batch"))
 		sums, sum := Load(Param("sums"), GP64()), r.vector()
 		VMOVUPS(at(sums, 0), sum)
-		c.forBlocks("single", k, func() { c.singleRowBlock(a, ahead, sum) })
+		c.forSingleRow(k, a, ahead, sum)
 		VMOVUPS(sum, at(sums, 0))
 		finish()
 		Label("batch")
@@ -57,23 +59,46 @@ func (c *columnDecoder) forBlocks(label string, k reg.Register, body func()) {
 	JNZ(LabelRef(label))
 }
 
-// singleRowBlock is like block for one row with VNNI, where memory is the limit. The code has no branches, and spreads
-// its prefetches evenly over one sequential stream for every four columns. Here ahead is an offset from those columns.
+// forSingleRow emits the loop for one row. With AVX2, that would wait for its own loads, of which a CPU does two in a
+// cycle. It therefore keeps the commonest constants in registers, and for Q4_K some transposed weights too.
+func (c *columnDecoder) forSingleRow(k, a, ahead reg.Register, sum reg.VecVirtual) {
+	if !c.vnni {
+		words := []int{pairOfOnes}
+		for _, f := range fieldsOf[c.t] {
+			words = append(words, f.mask())
+		}
+		if len(words) == 1 && c.t != kernel.Q80 {
+			words = append(words, 0x0f0f0f0f)
+		}
+		c.pinned = map[int]reg.VecVirtual{}
+		for _, word := range words {
+			c.pinned[word] = result(VMOVUPS, c.table(all(word)))
+		}
+		c.inRegisters = map[int][]reg.VecVirtual{}
+	}
+	c.forBlocks("single", k, func() { c.singleRowBlock(a, ahead, sum) })
+	c.pinned, c.inRegisters = nil, nil
+}
+
+// singleRowBlock is like block for one row, where memory is the limit. The code has no branches, and spreads its
+// prefetches evenly over one sequential stream for every four columns. Here ahead is an offset from those columns.
 func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual) {
 	groups, words, streams := c.Elements/c.Group, c.Group/4, len(c.fours)
 	line, lines := 0, (4*c.Bytes+63)/64*streams
+	g := group{decoder: c.decoder, ints: make([]reg.VecVirtual, words), a: a}
 	for i := range groups {
-		packed, d := at(a, i*(words+2)), c.zero()
+		var sums productSums
 		for w := range words {
 			for ; line < (i*words+w+1)*lines/(groups*words); line++ {
 				PREFETCHT1(Mem{Base: c.fours[line%streams], Index: ahead, Scale: 1, Disp: line / streams * 64})
 			}
-			v := c.vector()
-			c.integers(i*c.Group+4*w, v)
-			c.with(packed.Offset(4*w), VPDPBUSD, VPDPBUSD_BCST, v, d)
+			g.ints[w] = c.vector()
+			c.integers(i*c.Group+4*w, g.ints[w])
+			g.multiply(&sums, i, w)
+			g.widenIfFull(&sums, w)
 		}
 		scale, minimum := c.scales(i)
-		bias := packed.Offset(4*words + 4)
+		d, bias := sums.long, g.word(i, words+1)
 		if c.Zero != 0 {
 			c.with(bias, VPADDD, VPADDD_BCST, d, d)
 		}
@@ -82,9 +107,9 @@ func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual
 		if c.Zero == 0 {
 			c.with(bias, VFMADD231PS, VFMADD231PS_BCST, minimum, d)
 		}
-		c.with(packed.Offset(4*words), VFMADD231PS, VFMADD231PS_BCST, d, sum)
+		c.with(g.word(i, words), VFMADD231PS, VFMADD231PS_BCST, d, sum)
 	}
-	ADDQ(U32(4*groups*(words+2)), a)
+	LEAQ(g.word(groups, 0), a)
 	ADDQ(U32(3*c.Bytes), ahead) // A stream advances by four blocks, and its column by one.
 }
 
@@ -217,23 +242,43 @@ func (r *decoder) with(word Mem, narrow, wide func(...Op), b, c Op) {
 // products emits the integer dot products of the decoded weights in g with the given number of activation rows. It
 // returns one register per row, with one int32 sum per weight column.
 func (g group) products(rows int) []reg.VecVirtual {
-	d, short := make([]reg.VecVirtual, rows), make([]reg.VecVirtual, rows)
-	for i, w := range g.ints {
+	sums := make([]productSums, rows)
+	for i := range g.ints {
 		for row := range rows {
-			if !g.vnni {
-				short[row] = join(VPADDW, short[row], g.pair(row, i))
-				continue
-			}
-			if i == 0 {
-				d[row] = g.zero()
-			}
-			g.with(g.word(row, i), VPDPBUSD, VPDPBUSD_BCST, w, d[row])
+			g.multiply(&sums[row], row, i)
 		}
-		for row := 0; !g.vnni && (i+1)%min(g.pairs(), len(g.ints)) == 0 && row < rows; row++ {
-			d[row], short[row] = join(VPADDD, d[row], g.widened(short[row])), nil
+		for row := range rows {
+			g.widenIfFull(&sums[row], i)
 		}
 	}
+	d := make([]reg.VecVirtual, rows)
+	for row := range d {
+		d[row] = sums[row].long
+	}
 	return d
+}
+
+// productSums holds the registers in which the products of one row gather, in 32 and in 16 bits. Nil stands for zero.
+type productSums struct{ long, short reg.VecVirtual }
+
+// multiply emits code that adds the products of word i of the given row to sums.
+func (g group) multiply(sums *productSums, row, i int) {
+	if !g.vnni {
+		sums.short = join(VPADDW, sums.short, g.pair(row, i))
+		return
+	}
+	if sums.long == nil {
+		sums.long = g.zero()
+	}
+	g.with(g.word(row, i), VPDPBUSD, VPDPBUSD_BCST, g.ints[i], sums.long)
+}
+
+// widenIfFull emits code that moves the 16-bit sums to the long ones, if word i is the last that they have room for.
+func (g group) widenIfFull(sums *productSums, i int) {
+	if !g.vnni && (i+1)%min(g.pairs(), len(g.ints)) == 0 {
+		sums.long = join(VPADDD, sums.long, g.widened(sums.short))
+		sums.short = nil
+	}
 }
 
 // pair emits code that multiplies four int8 activations (word i of the given row) by the four matching weights of

@@ -172,9 +172,12 @@ func (t tile) sums() (d []reg.VecVirtual) {
 	return d
 }
 
+// pairOfOnes is the word by which VPMADDWD adds two 16-bit integers.
+const pairOfOnes = 0x10001
+
 // widened emits code that adds each pair of adjacent 16-bit integers in v into one 32-bit integer, in place.
 func (r *decoder) widened(v reg.VecVirtual) reg.VecVirtual {
-	VPMADDWD(r.constant(all(0x10001)), v, v)
+	VPMADDWD(r.constant(all(pairOfOnes)), v, v)
 	return v
 }
 

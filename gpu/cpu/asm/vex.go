@@ -12,16 +12,32 @@ import (
 // avxVNNI is part of the name of every kernel for CPUs that have VNNI without AVX-512.
 const avxVNNI = "AVXVNNI"
 
+func isAVX512(isa string) bool { return strings.HasPrefix(isa, "AVX512") }
+
+func isHigh(r reg.Register) bool {
+	return reg.ToPhysical(r).PhysicalIndex() >= 16 && r.Kind() == reg.KindVector
+}
+
+// checkRegisters fails if a kernel without AVX-512 instructions has been given a register that only those can name. The
+// assembler would encode it all the same, and the kernel would fault only on a CPU without AVX-512.
+func checkRegisters(f *ir.Function) error {
+	if slices.ContainsFunc(f.ISA, isAVX512) {
+		return nil
+	}
+	for _, i := range f.Instructions() {
+		if slices.ContainsFunc(i.Registers(), isHigh) {
+			return fmt.Errorf("%s needs more than 16 vector registers", f.Name)
+		}
+	}
+	return nil
+}
+
 // encodeAVXVNNI replaces each VPDPBUSD of an AVX-VNNI kernel by the bytes of its VEX form, because Go's assembler emits
 // only the EVEX form, which faults without AVX-512. It runs after register allocation, and fails if anything else in
 // the kernel needs EVEX.
 func encodeAVXVNNI(f *ir.Function) error {
 	if !strings.Contains(f.Name, avxVNNI) {
 		return nil
-	}
-	isAVX512 := func(isa string) bool { return strings.HasPrefix(isa, "AVX512") }
-	isHigh := func(r reg.Register) bool {
-		return reg.ToPhysical(r).PhysicalIndex() >= 16 && r.Kind() == reg.KindVector
 	}
 	for _, i := range f.Instructions() {
 		switch {

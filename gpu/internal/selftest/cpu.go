@@ -55,7 +55,27 @@ func cpuCommands() []kernel.Command {
 	}
 	all := slices.DeleteFunc(ExactCommands(), func(c kernel.Command) bool { return !slices.Contains(shared, c.Op) })
 	return slices.Concat(cpuWeightMatmuls(), cpuFloatMatmuls(), cpuRowCommands(), cpuImageCommands(), all,
-		cpuWholeVectorCommands())
+		cpuWholeVectorCommands(), cpuArrayCommands())
+}
+
+// cpuArrayCommands returns commands for the kernels of expressions and casts. A program of one operation has a kernel
+// of its own, and a longer one runs in registers, with other code for each size of a block.
+func cpuArrayCommands() []kernel.Command {
+	const everyBlock = (16+4+1)*16 + 9
+	x, y, z := kernel.Load(0, 0), kernel.Load(1, 0), kernel.Load(0, 1)
+	expression := func(n uint32, program kernel.Expr) kernel.Command {
+		return kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, L: n, Params: program.Encode()}
+	}
+	all := []kernel.Command{
+		expression(everyBlock, x.Combine(kernel.Less, y).Select(x.Div(z).Apply(kernel.Floor), y.Combine(kernel.Most, z))),
+		expression(8, x.Select(y, z)),
+		{Op: kernel.Cast, M: 1, N: 16, A: kernel.Operand{Type: kernel.I32}},
+		{Op: kernel.Cast, M: 1, N: 16, Dst: kernel.Operand{Type: kernel.I32}},
+	}
+	for _, f := range []kernel.Function{kernel.Equal, kernel.NotEqual, kernel.LessOrEqual} {
+		all = append(all, expression(8, x.Combine(f, y)))
+	}
+	return all
 }
 
 // cpuWholeVectorCommands returns commands for the kernels that AVX-512 uses only on multiples of 16 elements.
