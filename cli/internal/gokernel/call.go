@@ -254,7 +254,7 @@ func (t *translator) declareResults(signature *types.Signature, places []operand
 				t.zeroInMemory(result)
 			}
 			result = operand{typ: typ, address: result.address.plus(0)}
-			result.address.region.depth, result.address.volatility = t.depth+1, changes
+			result.address.region.depth, result.address.mutability = t.depth+1, changes
 		} else {
 			result = t.newVariable(at, typ, changes)
 			result.owner.depth++
@@ -273,11 +273,11 @@ func (t *translator) finishResults() (results []operand) {
 		value := operand{typ: result.typ}
 		if result.address != nil {
 			value.address, value.isTemporary = result.address.plus(0), true
-			value.address.volatility = fixed
+			value.address.mutability = fixed
 		} else {
 			value.terms = t.read(result)
 			for i := range value.terms {
-				value.terms[i].volatility = fixed
+				value.terms[i].mutability = fixed
 			}
 		}
 		results = append(results, value)

@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// An exposure is a place that obtains a pointer into a package-level variable which the kernel reads.
-type exposure struct {
+// An escapeSite is a place that obtains a pointer into a package-level variable which the kernel reads.
+type escapeSite struct {
 	change
 	pkg    *source
 	name   string
@@ -68,7 +68,7 @@ func (t *translator) findChanges(v *types.Var, name globalName) (isExposed bool)
 				t.refuse("%s changes the variable %s, and a kernel cannot see the module's memory; pass it as an argument",
 					t.line(c.pos), name.name)
 			}
-			t.exposed = append(t.exposed, exposure{c, pkg, name.name, t.pos})
+			t.exposed = append(t.exposed, escapeSite{c, pkg, name.name, t.pos})
 			isExposed = true
 		}
 	}

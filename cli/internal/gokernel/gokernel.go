@@ -9,6 +9,15 @@
 // needs memory after all, it starts again with a hint. docs/reference/go-kernels.md has the rules for authors.
 //
 // The functions are safe for concurrent use.
+//
+// # Terms
+//
+//   - An own kernel is a function that a module brings, and that a device runs once for each of many items.
+//   - A leaf is one of the scalars into which a type is flattened, such as the pointer or the length of a slice.
+//   - A term is the code of one leaf that has not been emitted yet, so that it can still be folded or dropped.
+//   - A window is the range of memory that a pointer is known to point into.
+//   - A hint is what one attempt at a translation has learnt for the next.
+//   - The prelude is the package of those operators that are themselves written in Go.
 package gokernel
 
 import (

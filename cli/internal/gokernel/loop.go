@@ -147,6 +147,8 @@ func (t *translator) sequenceOf(s *ast.RangeStmt) sequence {
 	return q
 }
 
+// integersBelow returns the sequence of a loop "for range end". It counts in 32 bits if those are known to suffice, and
+// copies the end, because Go evaluates that only once.
 func (t *translator) integersBelow(end ast.Expr) sequence {
 	q := sequence{length: t.number(end), kind: kindOf(t.typeOf(end)), key: t.typeOf(end)}
 	if q.length.isBelow(math.MaxInt32) {

@@ -57,7 +57,7 @@ type address struct {
 	base       term
 	offset     uint32
 	region     region
-	volatility volatility
+	mutability mutability
 }
 
 func (a address) plus(offset uint32) *address {
@@ -75,13 +75,13 @@ func (a address) absolute() term { return apply(add, a.base, word(a.offset+a.reg
 
 // addressAt returns the address that a pointer holds, which is not nil.
 func addressAt(p term) *address {
-	a := &address{base: p, region: p.region, volatility: shared}
+	a := &address{base: p, region: p.region, mutability: shared}
 	a.region.mayBeNil = false
 	if bits, ok := p.bits(); ok {
 		a.base, a.offset = word(0), uint32(bits)
 	}
 	if p.region.window == inConstants || p.region.window == inInputs {
-		a.volatility = fixed
+		a.mutability = fixed
 	}
 	return a
 }

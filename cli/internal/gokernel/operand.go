@@ -102,8 +102,8 @@ func (t *translator) copyOf(o operand) operand {
 	return duplicate
 }
 
-// snapshot returns the present value of an operand, in a form whose volatility is at most the given one.
-func (t *translator) snapshot(o operand, most volatility) operand {
+// snapshot returns the present value of an operand, in a form whose mutability is at most the given one.
+func (t *translator) snapshot(o operand, most mutability) operand {
 	if !t.isLarge(o.typ) {
 		terms := t.read(o)
 		for i, x := range terms {
@@ -114,15 +114,15 @@ func (t *translator) snapshot(o operand, most volatility) operand {
 	return t.snapshotInMemory(o, most)
 }
 
-func (t *translator) snapshotInMemory(o operand, most volatility) operand {
-	if o.address == nil || o.address.volatility > most {
+func (t *translator) snapshotInMemory(o operand, most mutability) operand {
+	if o.address == nil || o.address.mutability > most {
 		return t.copyOf(o)
 	}
 	return t.pinAddress(o, most)
 }
 
 // pinAddress returns the same variable, even after a change to the indices or the pointers that have led to it.
-func (t *translator) pinAddress(o operand, most volatility) operand {
+func (t *translator) pinAddress(o operand, most mutability) operand {
 	if o.address != nil {
 		o.address = o.address.plus(0)
 		o.address.base = t.pin(o.address.base, most)
@@ -161,9 +161,9 @@ func (t *translator) zeroInMemory(o operand) operand {
 	return o
 }
 
-// declare returns a variable with an initial value. One that never changes may share a value whose volatility is at
+// declare returns a variable with an initial value. One that never changes may share a value whose mutability is at
 // most the given one.
-func (t *translator) declare(at place, changes volatility, value operand, most volatility) operand {
+func (t *translator) declare(at place, changes mutability, value operand, most mutability) operand {
 	if t.isLarge(value.typ) || t.hints.inMemory[at] {
 		if changes == fixed {
 			value = t.snapshotInMemory(value, most)
@@ -172,7 +172,7 @@ func (t *translator) declare(at place, changes volatility, value operand, most v
 		}
 		t.declared = t.top
 		a := *value.address
-		a.region.depth, a.volatility = t.depth, max(a.volatility, changes)
+		a.region.depth, a.mutability = t.depth, max(a.mutability, changes)
 		return operand{typ: value.typ, address: &a}
 	}
 	if changes == fixed {
@@ -186,14 +186,14 @@ func (t *translator) declare(at place, changes volatility, value operand, most v
 }
 
 // newVariable returns a mutable variable in locals, which has no value yet.
-func (t *translator) newVariable(at place, typ types.Type, changes volatility) operand {
+func (t *translator) newVariable(at place, typ types.Type, changes mutability) operand {
 	v := &variable{place: at, depth: t.depth, reach: t.depth, locals: []term{}}
 	for i, l := range t.leaves(typ) {
 		if l.number == types.Invalid {
 			t.refuseFunctionVariable()
 		}
 		local := t.newLocal(valueTypeOf(l.number))
-		local.volatility, local.region = changes, t.hints.regions[pointerLeaf{at, i}]
+		local.mutability, local.region = changes, t.hints.regions[pointerLeaf{at, i}]
 		v.locals = append(v.locals, local)
 	}
 	return operand{typ: typ, owner: v}

@@ -43,7 +43,7 @@ type program struct {
 	sources   map[string]*source
 
 	inlined map[*ast.FuncDecl]bool // by any kernel
-	exposed []exposure
+	exposed []escapeSite
 }
 
 // A source is a type-checked package.

@@ -64,7 +64,7 @@ func (t *translator) checkIndex(index operand, exceeds operation, length term, r
 		i = wrap(i)
 	}
 	i = t.atom(i)
-	isRepeatable := i.volatility == fixed && length.volatility == fixed && len(length.code) == 1
+	isRepeatable := i.mutability == fixed && length.mutability == fixed && len(length.code) == 1
 	this := check{i.code[0], length.code[0], exceeds}
 	isThis := func(passed []check) bool { return slices.Contains(passed, this) }
 	if !isRepeatable || !slices.ContainsFunc(t.passed, isThis) {

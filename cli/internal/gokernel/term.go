@@ -13,11 +13,11 @@ type instruction struct {
 	operand   int // the number of instructions that compute the value of a local.set, if they can be dropped with it
 }
 
-// A volatility says what may change a value.
-type volatility uint8
+// A mutability says what may change a value.
+type mutability uint8
 
 const (
-	fixed   volatility = iota // nothing
+	fixed   mutability = iota // nothing
 	private                   // an assignment in the variable's own function
 	shared                    // any call
 )
@@ -27,7 +27,7 @@ const (
 type term struct {
 	kind       valueType
 	code       []instruction
-	volatility volatility // of a single local
+	mutability mutability // of a single local
 
 	limit uint64 // is above the value as an unsigned number, unless it is zero
 	least uint64 // is at most the value as an unsigned number

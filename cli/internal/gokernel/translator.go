@@ -226,9 +226,9 @@ func (t *translator) set(local, x term) {
 	t.emit(instruction{op: opLocalSet, immediate: local.local(), operand: len(x.code)}, x)
 }
 
-// pin returns a constant or a local with the present value of x, whose volatility is at most the given one.
-func (t *translator) pin(x term, most volatility) term {
-	if len(x.code) <= 1 && x.volatility <= most {
+// pin returns a constant or a local with the present value of x, whose mutability is at most the given one.
+func (t *translator) pin(x term, most mutability) term {
+	if len(x.code) <= 1 && x.mutability <= most {
 		return x
 	}
 	if x.narrow != nil {
@@ -237,7 +237,7 @@ func (t *translator) pin(x term, most volatility) term {
 	}
 	local := t.newLocal(x.kind)
 	t.set(local, x)
-	x.code, x.volatility = local.code, fixed
+	x.code, x.mutability = local.code, fixed
 	return x
 }
 

@@ -9,7 +9,7 @@ import (
 
 // A usage says which variables the code of a package may change.
 type usage struct {
-	locals  map[types.Object]volatility // fixed for all that are absent
+	locals  map[types.Object]mutability // fixed for all that are absent
 	stores  map[types.Object]int        // the statements that assign to a local variable
 	changes map[globalName][]change
 }
@@ -27,7 +27,7 @@ type change struct {
 func isGlobal(v *types.Var) bool { return v.Pkg() != nil && v.Parent() == v.Pkg().Scope() }
 
 func analyse(pkg *source) usage {
-	u := usage{map[types.Object]volatility{}, map[types.Object]int{}, map[globalName][]change{}}
+	u := usage{map[types.Object]mutability{}, map[types.Object]int{}, map[globalName][]change{}}
 	for _, file := range pkg.files {
 		ast.PreorderStack(file, nil, func(n ast.Node, ancestors []ast.Node) bool {
 			if name, ok := n.(*ast.Ident); ok {

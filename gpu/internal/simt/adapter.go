@@ -6,6 +6,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// A LoRA adapter adds a product of low rank to that of a frozen matrix. This file merges the two commands, so that the
+// int8 matmul kernel, mma_rotated, adds the adapter's product as it writes its own result.
+
 // readsDst must match READS_DST in kernels/fast_adapters.cl.
 const readsDst = 32
 

@@ -3,6 +3,14 @@
 // A Program makes all checks of addresses, divisions and fuel itself, and no instruction has an undefined result. A
 // back end that translates each instruction faithfully is therefore safe, and has the bits of the interpreter. A
 // Program is immutable, and the package is safe for concurrent use.
+//
+// # Terms
+//
+//   - An own kernel is a function that a module brings. An item is one run of it, like a thread in CUDA.
+//   - An item's row is the memory that receives its result.
+//   - A window is one of the ranges of memory that an item can address.
+//   - A fault is the end of an item by a failed check, like a trap in Wasm. Its site is the instruction that failed.
+//   - Fuel counts the instructions of an item, and bounds its loops.
 package ir
 
 import "fmt"

@@ -47,7 +47,7 @@ func (p *Program) removeDeadCode() {
 func (p *Program) canonicalizeNaNs() {
 	keepsBits := p.findKeptBits()
 	isObserved, copiedFrom := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
-	isObserved[0] = true
+	isObserved[0] = true // Register 0 stands for memory and integers, where every bit shows.
 	for i := range p.Code {
 		in := &p.Code[i]
 		for _, r := range p.copiedFloats(in) {

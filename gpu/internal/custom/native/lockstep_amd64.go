@@ -61,7 +61,7 @@ func translateLockstep(p *ir.Program, isVarying []bool) (code, frame []byte) {
 	})
 }
 
-// touchesLanes reports whether an instruction differs between the items.
+// touchesLanes reports whether an instruction needs vectors, because its values may differ from lane to lane.
 func touchesLanes(in *ir.Instr, isVarying []bool) bool {
 	sources := in.Sources()
 	return in.Op == ir.Store || isVarying[in.Dst] || slices.ContainsFunc(sources[:], func(r *ir.Reg) bool {

@@ -2,6 +2,11 @@
 // interprets them elsewhere. On x86-64, items that take the same jumps share vector instructions.
 //
 // A Kernel is safe for concurrent use, and each thread takes a Runner of its own.
+//
+// # Terms
+//
+// Package ir defines items, rows, windows, faults and fuel. Items run in lockstep if each has one lane of the same
+// vector registers. That code gives up when they disagree on a jump, and the items then run one after the other.
 package native
 
 import (

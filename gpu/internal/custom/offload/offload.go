@@ -115,6 +115,7 @@ func (r *Runner) runCustom(c *kernel.Command) (time.Duration, error) {
 	return took, r.spotCheck(c, k.program, uniforms)
 }
 
+// reportInvalid tells the guest that a command's code is no valid kernel. The command's report is in its operand C.
 func (r *Runner) reportInvalid(c *kernel.Command) error {
 	var report [kernel.ReportSize]byte
 	if err := r.Memory.Read(c.C.Buffer, c.C.Offset, report[:]); err != nil {

@@ -5,6 +5,10 @@
 //
 // Which modules are refused, the faults and their sites, and the fuel are all visible in a command's report. They are
 // part of version 8 of the kernel table, and must not change.
+//
+// # Terms
+//
+// Package ir defines items, rows, windows, faults, sites and fuel.
 package wasm
 
 import (

@@ -1,6 +1,14 @@
 // Package contract defines what the Python package and the graph runner must agree on.
 //
 // Python's half, cli/python/idlemesh/_format/contract.py, is generated from it.
+//
+// # Terms
+//
+//   - The graph runner is the bundled module that runs ONNX models, and the graphs that Python has traced.
+//   - A sample is one run of a model's graph, such as a training step or one batch of inference.
+//   - A variable is a tensor that keeps its value from one sample to the next, such as a weight.
+//   - A rank is one task of a data-parallel job.
+//   - To keep the variables is to save a named checkpoint of them during a job.
 package contract
 
 import "fmt"

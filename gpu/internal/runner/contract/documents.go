@@ -2,7 +2,7 @@ package contract
 
 // The structs in this file are stored as JSON, and Python gets a TypedDict for each.
 
-// A Division is the content of a DivisionFile.
+// A Division says how the ranks of a data-parallel job share its samples. It is the content of a DivisionFile.
 type Division struct {
 	Ranks int `json:"ranks"`
 	// Owners holds the rank that runs each sample, or EveryRank.
@@ -14,7 +14,8 @@ type Division struct {
 	FromFirst []string `json:"from_first"`
 }
 
-// A KeepPlan is the content of a KeepFile. Its real numbers are strings, because they need not be finite.
+// A KeepPlan lists the points at which a job saves a checkpoint, and is the content of a KeepFile. Its real numbers are
+// strings, because they need not be finite.
 type KeepPlan struct {
 	// Points are in the order of their field After.
 	Points []KeepPoint `json:"points"`

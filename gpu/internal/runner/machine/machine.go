@@ -6,6 +6,14 @@
 // elements are recorded. Later runs replay the trace, as long as its guards hold.
 //
 // Functions report errors through package abort. A Machine is not safe for concurrent use.
+//
+// # Terms
+//
+//   - A Value is a tensor or a view of one. It is dense if its elements are in row-major order without gaps.
+//   - To donate a value is to allow a kernel to overwrite it, as in JAX.
+//   - The arena is the device memory for intermediate results.
+//   - A plan is the trace of one run, and a guard is a condition under which that trace holds.
+//   - A Store keeps tensors between runs. Each of those is called a resident.
 package machine
 
 import (

@@ -2,7 +2,8 @@ package main
 
 import "idlemesh/gpu/kernel"
 
-// An enum is a distinct type for the functions of one kernel, or for flags that exclude each other.
+// An enum is a generated type for the choices that a kernel offers, such as the functions Abs and Exp of the kernel
+// Unary, or for flags that exclude each other.
 type enum struct {
 	name   string
 	prefix string // of its constants in Go and C
