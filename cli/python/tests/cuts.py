@@ -39,9 +39,8 @@ FAILURE_WAYS = ("fail-resume-id", "fail-resume-file", "fail-resume-run", "fail-l
 STREAM_WAYS = ("stream", "stream-pause", "stream-stop", "stream-cancel", "stream-repeat")
 WAYS = STAGE_WAYS + FAILURE_WAYS + STREAM_WAYS
 
-# Only these warnings excuse a difference: a new process cannot create an object that the run has created, and a trial
-# cannot undo a change that the package does not see.
-EXCUSES = ("cannot be loaded here", "that change was repeated too")
+# Only this warning excuses a difference: a new process cannot create an object that the run has created.
+EXCUSE = "cannot be loaded here"
 # The package attributes its warnings to the files that call it.
 _CALLERS = (__file__, draw.__code__.co_filename)
 # A kernel copies a journal of this size or more into its variable, which costs a tiny model as much as several steps.
@@ -344,7 +343,7 @@ def judge(program, cuts):
             return Outcome("refused", str(e), traceback.format_exc())
         except Difference as e:
             messages = [str(w.message) for w in caught if w.category is UserWarning and w.filename in _CALLERS]
-            causes = [message for message in messages if any(excuse in message for excuse in EXCUSES)]
+            causes = [message for message in messages if EXCUSE in message]
             return Outcome("refused", f"warned that {causes[0]}; {e}") if causes else Outcome("wrong", str(e))
         except Exception as e:  # noqa: BLE001 - A crash is one more wrong result.
             return Outcome("wrong", f"{type(e).__name__}: {e}", traceback.format_exc())

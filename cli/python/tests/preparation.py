@@ -111,14 +111,14 @@ def prepare_bert(steps, is_plain):
     return f"{seconds:.1f} s, {each} ms a step in the later fifths, {[mark[1] for mark in marks]} MiB after each"
 
 
+def plain():
+    """Prepares 10,000 steps that reuse a trace."""
+    return in_new_process(prepare_bert, 10_000, True)
+
+
 def counter():
-    """Compares 10,000 plain steps with steps that have a counter, a logged rate and file names."""
-    plain, counting = (in_new_process(prepare_bert, 10_000, is_plain) for is_plain in (True, False))
-    return f"{counting}; plain: {plain}"
-
-
-def long_counter():
-    return in_new_process(prepare_bert, 100_000, False)
+    """Prepares steps that have a counter, a logged rate and file names, and so are all recorded."""
+    return in_new_process(prepare_bert, 500, False)
 
 
 def steps():
@@ -141,7 +141,7 @@ def measure(names):
     warm = nn.Linear(8, 2)  # The first job compiles and uploads the runner.
     batch = torch.ones(1, 8), torch.tensor([0])
     idlemesh.train(warm, cross_entropy, torch.optim.SGD(warm.parameters()), [batch]).wait()
-    for name in names or ("images", "lengths", "bert", "counter", "long_counter", "steps"):
+    for name in names or ("images", "lengths", "bert", "plain", "counter", "steps"):
         print(f"{name}: {globals()[name]()}", flush=True)
 
 

@@ -80,7 +80,7 @@ def test_optimizer_that_a_callback_replaces_is_refused():
         idlemesh.loop(model, [torch.ones(1)], state=state, after_epoch=switch)
 
 
-def test_train_carries_a_counter_but_skips_a_log():
+def test_train_carries_a_counter_and_a_log():
     model, log = nn.Linear(1, 1), []
     model.calls = 0
 
@@ -89,10 +89,9 @@ def test_train_carries_a_counter_but_skips_a_log():
         log.append("called")
         return 0 * model(x).sum() + (model.calls > 6)
 
-    with pytest.warns(UserWarning, match="loss_fn.log grows in every step") as caught:
-        run = idlemesh.train(model, loss_fn, torch.optim.SGD(model.parameters()), [torch.ones(1)] * 8)
+    run = idlemesh.train(model, loss_fn, torch.optim.SGD(model.parameters()), [torch.ones(1)] * 8, compare=False)
     run.wait()
-    assert run.losses == [0] * 6 + [1] * 2 and model.calls == 8 and caught[0].filename == __file__
+    assert run.losses == [0] * 6 + [1] * 2 and model.calls == 8 and log == ["called"] * 8
 
 
 def test_snapshot_restores_a_projects_settings_without_walking_its_data():

@@ -4,7 +4,7 @@ import idlemesh
 import pytest
 import torch
 import torch.nn.functional as F
-from test_tapes import STEPS, prepare, script, traces_of_right_run
+from test_changing_values import STEPS, prepare, script, traces_of_right_run
 from torch import nn
 
 pytestmark = pytest.mark.usefixtures("unquoted")
@@ -42,7 +42,7 @@ def test_guard_serves_many_lengths():
 
 
 def test_guard_that_depends_on_a_counter_is_right():
-    traces_of_right_run(lambda s, batch, loss: loss * (2 if batch["x"].mean() * s.i > 20 else 1))
+    traces_of_right_run(lambda s, batch, loss: loss * (2 if batch["x"].mean() * s.i > 20 else 1), is_plain=False)
 
 
 def test_each_device_takes_its_own_branch():

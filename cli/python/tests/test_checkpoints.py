@@ -9,7 +9,7 @@ import idlemesh
 import pytest
 import torch
 from campaigns import long_case
-from idlemesh._training import checkpoint_file
+from idlemesh._checkpoint import archive
 from torch import nn
 
 pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
@@ -89,7 +89,7 @@ def test_file_outlasts_its_run_and_is_refused_if_damaged(tmp_path):
     assert idlemesh.Run(path, state=picked_up.state).load() == STEPS and picked_up.values() == script.values()
 
     def contents(file):
-        checkpoint = checkpoint_file.read(file)
+        checkpoint = archive.read(file)
         return checkpoint.lines, {name: x.tolist() for name, x in checkpoint.tensors.items()}
 
     rng, damaged, want = random.Random(1), tmp_path / "damaged", contents(path)

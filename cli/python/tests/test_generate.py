@@ -6,7 +6,7 @@ import pytest
 import torch
 import transformers as T
 from campaigns import long_case, long_except, published
-from idlemesh._inference.generation import processors, program
+from idlemesh._inference.generation import mapping, processors, program
 from language_models import (
     BOTH_SIDES,
     PUBLISHED,
@@ -51,6 +51,17 @@ def test_prompts_of_similar_lengths_share_two_graphs(limit, monkeypatch):
     model = mistral()
     assert_same_tokens(model, [prompts(model, 2, n) for n in (3, 9, 14)], shards=2, min_new_tokens=3, **limit)
     assert len(graphs) == 2
+
+
+def test_batches_of_one_shape_reuse_their_traces(monkeypatch, tmp_path):
+    recorded, record = [], mapping.TracedGeneration._record
+    monkeypatch.setattr(mapping.TracedGeneration, "_record", lambda *args: recorded.append(None) or record(*args))
+    model = mistral()
+    traced = mapping.TracedGeneration(model, {"max_new_tokens": 3}, torch.Generator(), tmp_path, False, "float32")
+    for _ in range(6):
+        traced.prepare(prompts(model, 2, 5))
+    traced.file()
+    assert len(recorded) == 6  # The prefill and the decoding step are each recorded, confirmed and audited.
 
 
 def test_penalties_treat_the_padding_of_a_prompt_as_transformers_does():

@@ -1,5 +1,6 @@
 import collections
 import contextlib
+import copy
 import io
 import random
 import threading
@@ -244,13 +245,15 @@ class Jittered(nn.Linear):
         return super().forward(x) * random.random()
 
 
-@pytest.mark.parametrize(("kind", "name"), [(Annealed, "calls"), (Jittered, "a random number")])
-@pytest.mark.usefixtures("unquoted")
-def test_map_warns_of_frozen_values(kind, name):
-    model = kind(6, 3)
-    with pytest.warns(UserWarning, match=f"uses {name}, which changes"):
-        assert idlemesh.map(model, [points()[0]]).quote.providers
-    assert "calls" not in vars(model)
+@pytest.mark.parametrize("kind", [Annealed, Jittered])
+@pytest.mark.filterwarnings("error")
+def test_comparison_of_map_does_not_advance_python_state(kind):
+    model, batches = kind(6, 3), [points()[0]] * 3
+    local = copy.deepcopy(model)
+    random.seed(0)
+    want = [local(x) for x in batches]
+    random.seed(0)
+    torch.testing.assert_close(list(idlemesh.map(model, batches)), want)
 
 
 @pytest.mark.usefixtures("unquoted")

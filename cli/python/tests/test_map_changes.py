@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import random
 
 import idlemesh
 import pytest
@@ -107,12 +108,36 @@ def test_tracing_every_step_follows_unseen_changes():
     torch.testing.assert_close(list(results), want)
 
 
-def test_iterator_that_the_module_advances_is_named(tmp_path):
-    model = Scaled()
-    model.calls = itertools.count()
-    model.register_forward_hook(lambda model, _, y: y * (next(model.calls) < 100))
-    with pytest.warns(UserWarning, match="uses calls, which changes"):
-        traced_model.TracedModel(model, tmp_path, compare=False).prepare(X)
+def counts(model, _, y):
+    model.scale += 1
+    return y
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    "hook",
+    [
+        counts,
+        lambda model, _, y: y * next(model.calls),
+        lambda model, _, y: y * random.random(),
+        lambda model, _, y: change_unseen(model) or y,
+    ],
+    ids=["counter", "iterator", "random", "unseen"],
+)
+def test_python_state_that_the_module_changes_is_carried(hook):
+    def model():
+        torch.manual_seed(0)
+        random.seed(0)
+        new = Scaled()
+        new.calls = itertools.count()
+        new.register_forward_hook(hook)
+        return new
+
+    eager = model()
+    want = [eager(X).detach() for _ in range(5)]
+    traced = model()
+    torch.testing.assert_close(list(idlemesh.map(traced, [X] * 5, compare=False, audit="none")), want)
+    assert traced.scale == eager.scale
 
 
 def test_audits_grow_rare(tmp_path):

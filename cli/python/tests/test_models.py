@@ -44,12 +44,12 @@ class Running(nn.Linear):
         return y
 
 
-def test_tensor_in_an_attribute_is_carried_by_train_and_named_by_map():
+def test_tensor_in_an_attribute_is_carried_by_train_and_refused_by_map():
     model, batches = Running(), [torch.randn(n, 4) for n in (3, 3, 3, 3, 2, 3, 3, 2)]
     local = assert_sgd_follows_pytorch(model, lambda m, x: m(x).square().mean(), batches)
     torch.testing.assert_close(model.memory, local.memory)
-    with pytest.warns(UserWarning, match="uses memory"):
-        assert idlemesh.map(model, batches[:1]).quote.providers
+    with pytest.raises(idlemesh.Unsupported, match="carries memory"):
+        next(idlemesh.map(model, batches[:1]))
 
 
 class Cached(nn.Linear):

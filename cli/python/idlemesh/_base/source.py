@@ -78,10 +78,6 @@ def is_users(file: str | None) -> bool:
     return file is not None and _author(file) is _Author.USER
 
 
-def is_plumbing(file: str) -> bool:
-    return _author(file) is _Author.PLUMBING
-
-
 def here() -> Location:
     """Returns the innermost line of the user's code on the stack, and the library's line to which it has led."""
     return located(callers(sys._getframe(1)))

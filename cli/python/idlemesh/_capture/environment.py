@@ -31,12 +31,8 @@ _READERS = {
     *(Tensor.tolist, Tensor.numpy, Tensor.__array__, Tensor.__dlpack__, Tensor.__reduce_ex__),
     *(Tensor.__format__, Tensor.__repr__, Tensor.__float__, Tensor.__int__, Tensor.__index__),
 }
-CONSTRUCTORS = {
-    torch.tensor: 0,
-    torch.as_tensor: 0,
-    torch.asarray: 0,
-    Tensor.new_tensor: 1,
-}  # with the data's position
+# These functions make a tensor from Python data, which is their argument at the given position.
+_CONSTRUCTORS = {torch.tensor: 0, torch.as_tensor: 0, torch.asarray: 0, Tensor.new_tensor: 1}
 _OPERATORS = (
     "add",
     "sub",
@@ -133,8 +129,8 @@ class WhileRecording(OnCPU):
             if isinstance(result, np.ndarray):
                 result.flags.writeable = False  # The recorder would not see a change through NumPy.
             return result
-        if func in CONSTRUCTORS and len(args) > CONSTRUCTORS[func]:
-            at = CONSTRUCTORS[func]
+        if func in _CONSTRUCTORS and len(args) > _CONSTRUCTORS[func]:
+            at = _CONSTRUCTORS[func]
             if isinstance(args[at], (list, tuple)) and _has_tensor(args[at]):
                 args = [*args[:at], _stacked(args[at]), *args[at + 1 :]]
                 dtype = kwargs.get("dtype", args[0].dtype)

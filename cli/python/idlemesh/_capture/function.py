@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
@@ -17,6 +17,7 @@ from .placeholder import Layout, refuse
 from .queries import Evaluator
 from .recorder import Recorder, Variables
 from .recording import Query, Recording
+from .signatures import Signature
 from .state import State
 
 Function = Callable[[Any], Mapping[str, torch.Tensor]]
@@ -35,6 +36,8 @@ class Batch:
     """Whether Python may read the tensors. The caller must then check a BatchGuard before it reuses a recording."""
     answers: Sequence[torch.Tensor] | None = None
     """What those reads give, in a batch that has no elements."""
+    is_internal: bool = False
+    """Whether this package has made the batch's Python values, so that their repr says all about them."""
 
     def answer(self, recording: Recording, query: Query) -> torch.Tensor | None:
         if self.answers is None:
@@ -52,22 +55,21 @@ class Batch:
         tensors, structure = flatten(batch, _is_data)
         return Batch([_as_tensor(x) for x in tensors], structure, is_readable)
 
-    def key(self) -> Hashable | None:
-        """Returns a value that is equal for batches that look the same to Python, or None if that cannot be told."""
-        kind = self.kind()
-        return None if kind is None else (kind, self.sizes())
-
     def kind(self) -> Hashable | None:
-        """Is like key, but ignores the sizes of the tensors."""
-        if not is_comparable(self.structure):
-            return None
-        return self.structure, tuple((x.dim(), x.dtype) for x in self.tensors)
+        """Returns a value that is equal for batches that differ only in their tensors' sizes and elements.
+
+        It returns None if the batch has a mutable Python value, whose equality would prove nothing.
+        """
+        types = tuple((x.dim(), x.dtype) for x in self.tensors)
+        if self.is_internal:
+            return repr(self.structure), types
+        return (self.structure, types) if _is_comparable(self.structure) else None
 
     def sizes(self) -> tuple[int, ...]:
         return tuple(size for tensor in self.tensors for size in tensor.shape)
 
 
-def is_comparable(structure: Structure) -> bool:
+def _is_comparable(structure: Structure) -> bool:
     """Reports whether a structure looks the same to Python as any that equals it."""
     return all(isinstance(constant, _IMMUTABLE) for constant in structure.constants())
 
@@ -93,16 +95,15 @@ class Tracer:
     def __init__(self, state: State) -> None:
         self._state = state
         self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
-        self._inferred: dict[Hashable, Any] = {}
+        self._signatures: dict[Hashable, Signature] = {}
 
     def new_recorder(self, variables: Variables | None = None) -> Recorder:
-        return Recorder(variables or self._state, self._fake_mode, self._inferred)
+        return Recorder(variables or self._state, self._fake_mode, self._signatures)
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
         """Runs a function within a context, and takes note of its results and of what it has done to the state."""
         inputs = [recorder.add_input("batch", i, dense_layout(x)) for i, x in enumerate(batch.tensors)]
-        # The recorder outlives the call, so it must not keep the symbols among the batch's other parts.
-        recorder.answer = replace(batch, structure=Structure(None)).answer
+        recorder.answer = batch.answer
         with around, _recording(recorder):
             results = function(batch.structure.fill(inputs))
         recorder.recording.results = {name: recorder.number(tensor) for name, tensor in results.items()}

@@ -75,7 +75,7 @@ class Method(NamedTuple):
     """Whether the graph adds the weight decay to the gradient."""
 
 
-class Share(NamedTuple):
+class Bucket(NamedTuple):
     """Parameters that share their hyperparameters, because they have one group and have taken equally many steps."""
 
     group: int
@@ -98,39 +98,39 @@ class FusedOptimizer:
         state = self.optimizer.state.get(self.parameters[index], {})
         return None if state.get(self.keys[0]) is None else [state[key] for key in self.keys]
 
-    def plan(self) -> tuple[Share, ...]:
+    def plan(self) -> tuple[Bucket, ...]:
         """Divides the parameters that have a gradient."""
         groups = self.optimizer.param_groups
         numbers = [number for number, group in enumerate(groups) for _ in group["params"]]
         if len(numbers) != len(self.parameters):
             refuse("the optimizer has got new parameters during the run; add them before it")
-        shares: dict[tuple[int, int], list[int]] = defaultdict(list)
+        buckets: dict[tuple[int, int], list[int]] = defaultdict(list)
         for index, parameter in enumerate(self.parameters):
             if parameter.grad is not None:
-                shares[numbers[index], self.counts[index] * self.is_adam].append(index)
-        return tuple(Share(group, tuple(own), self._method(groups[group])) for (group, _), own in shares.items())
+                buckets[numbers[index], self.counts[index] * self.is_adam].append(index)
+        return tuple(Bucket(group, tuple(own), self._method(groups[group])) for (group, _), own in buckets.items())
 
-    def fits(self, plan: tuple[Share, ...]) -> bool:
+    def fits(self, plan: tuple[Bucket, ...]) -> bool:
         """Reports whether an earlier step's plan holds for the next step too."""
-        counts = (self.counts[list(share.parameters)] for share in plan if self.is_adam)
-        methods = (self._method(self.optimizer.param_groups[share.group]) == share.method for share in plan)
+        counts = (self.counts[list(bucket.parameters)] for bucket in plan if self.is_adam)
+        methods = (self._method(self.optimizer.param_groups[bucket.group]) == bucket.method for bucket in plan)
         return all(own.min() == own.max() for own in counts) and all(methods)
 
-    def advance(self, share: Share) -> list[Array]:
+    def advance(self, bucket: Bucket) -> list[Array]:
         """Counts a step, and returns its rows of hyperparameters from the optimizer's current settings."""
-        group = self.optimizer.param_groups[share.group]
-        if self._method(group) != share.method:
+        group = self.optimizer.param_groups[bucket.group]
+        if self._method(group) != bucket.method:
             raise Unsupported("a scheduler turns the momentum or the weight decay on or off; keep it above zero")
-        self.counts[list(share.parameters)] += 1
+        self.counts[list(bucket.parameters)] += 1
         rate, decay = float(group["lr"]), float(group["weight_decay"])
-        rows = np.zeros((1 + share.method.is_nesterov, ROW_LENGTH), np.float32)
-        if share.method.adds_decay:
+        rows = np.zeros((1 + bucket.method.is_nesterov, ROW_LENGTH), np.float32)
+        if bucket.method.adds_decay:
             rows[0, _L2], decay = decay, 0
         if self.is_adam:
             first, second = map(float, group["betas"])
-            step = int(self.counts[share.parameters[0]])
+            step = int(self.counts[bucket.parameters[0]])
             rows[0, :_L2] = rate, first, second, group["eps"], decay, 1 - first**step, 1 - second**step
-        elif share.method.is_nesterov:  # Its step, rate * (momentum * buffer + gradient), is two calls of the kernel.
+        elif bucket.method.is_nesterov:  # Its step, rate * (momentum * buffer + gradient), is two calls of the kernel.
             rows[0, :2] = rate * group["momentum"], group["momentum"]
             rows[1, 0] = rate
         else:

@@ -31,7 +31,6 @@ import torch
 from torch.utils.data import DataLoader, Dataset
 
 from .._base.source import is_users
-from .._symbolic.symbols import Symbol
 from .stock import stock_name
 
 Path = tuple[str, ...]
@@ -147,16 +146,6 @@ def set_members(x: Any, wanted: Mapping[str, Any]) -> None:
             _set(x, label[1:], value)
 
 
-def set_member(x: Any, label: str, value: Any) -> None:
-    """Replaces a member that a mutable object has."""
-    if isinstance(x, (list, deque)):
-        x[int(label[1:-1])] = value
-    elif isinstance(x, dict):
-        x[next(key for i, key in enumerate(x) if _label(key, i) == label)] = value
-    else:
-        _set(x, label[1:], value)
-
-
 def find(roots: Mapping[str, Any], path: Path) -> Any:
     """Returns the object at a path, or None."""
     return Finder(roots).find(path)
@@ -222,13 +211,9 @@ def _is_setting(x: Any) -> bool:
     if isinstance(x, (SimpleNamespace, Namespace)) or dataclasses.is_dataclass(type(x)):
         x = getattr(x, "__dict__", {})
     if not isinstance(x, (dict, list, tuple, set)):
-        return _is_primitive(x)
+        return type(x) in PRIMITIVES
     items = x.values() if isinstance(x, dict) else x
-    return len(x) <= _MAX_SETTINGS and all(map(_is_primitive, items))
-
-
-def _is_primitive(x: Any) -> bool:
-    return type(x) in PRIMITIVES or isinstance(x, Symbol) and x.__class__ in PRIMITIVES
+    return len(x) <= _MAX_SETTINGS and all(type(item) in PRIMITIVES for item in items)
 
 
 def _named_in_modules(found: Mapping[str, Any], code: CodeType) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from types import GeneratorType
 from typing import Any
 
 import numpy as np
-from torch.utils.data import DataLoader, Dataset
+from torch.utils.data import Dataset
 
 from .objects import PRIMITIVES, name_of
 from .snapshot import Snapshot
@@ -44,26 +44,29 @@ _MAX_DEPTH = 3
 _ENVIRONMENT = "os.environ"
 
 
+def summaries_of(snapshot: Snapshot) -> dict[str, Hashable]:
+    """Describes the present state of a snapshot's opaque objects and of the environment variables, by their names."""
+    objects = {name_of(path): x for path, x in snapshot.opaque if _is_watched(x)}
+    for path, loader in snapshot.loaders:
+        parts = (name for name in _PARTS_OF_LOADER if hasattr(vars(loader).get(name), "__dict__"))
+        objects |= {f"{name_of(path)}.{name}": vars(vars(loader)[name]) for name in parts}
+    summaries = {name: _summary(x, _MAX_DEPTH) for name, x in objects.items()}
+    encoded = getattr(os.environ, "_data", os.environ)  # Decoding the variables would take longer than a step.
+    summaries[_ENVIRONMENT] = tuple(encoded.values())
+    return summaries
+
+
 class Watch:
     """The opaque objects of a snapshot and the environment variables, as of the last look."""
 
     def __init__(self, snapshot: Snapshot) -> None:
-        self._objects = {name_of(path): x for path, x in snapshot.opaque if _is_watched(x)}
-        for path, loader in snapshot.instances(DataLoader):
-            parts = (name for name in _PARTS_OF_LOADER if hasattr(vars(loader).get(name), "__dict__"))
-            self._objects |= {f"{name_of(path)}.{name}": vars(vars(loader)[name]) for name in parts}
-        self._summaries = self._summarize()
+        self._snapshot = snapshot
+        self._summaries = summaries_of(snapshot)
 
     def changes(self) -> list[str]:
         """Names the objects that have changed since the last look."""
-        before, self._summaries = self._summaries, self._summarize()
-        return [name for name, summary in self._summaries.items() if summary != before[name]]
-
-    def _summarize(self) -> dict[str, Hashable]:
-        summaries = {name: _summary(x, _MAX_DEPTH) for name, x in self._objects.items()}
-        encoded = getattr(os.environ, "_data", os.environ)  # Decoding the variables would take longer than a step.
-        summaries[_ENVIRONMENT] = tuple(encoded.values())
-        return summaries
+        before, self._summaries = self._summaries, summaries_of(self._snapshot)
+        return [name for name, summary in self._summaries.items() if summary != before.get(name)]
 
 
 def _is_watched(x: Any) -> bool:

@@ -41,7 +41,10 @@ class Evaluator:
 
 
 def _laid_out(elements: Any, layout: Layout, is_overwritten: bool) -> torch.Tensor:
-    """Returns a tensor with the strides for which the recorded views were made, and which a call may overwrite."""
+    """Returns the elements as an input for replaying recorded ATen calls.
+
+    The tensor gets the strides of the recording, because views depend on them. It is a copy if a call overwrites it.
+    """
     tensor = torch.as_tensor(elements, dtype=layout.dtype).detach().cpu().reshape(layout.shape)
     if tensor.stride() == layout.stride and not is_overwritten or 0 in layout.stride:
         return tensor

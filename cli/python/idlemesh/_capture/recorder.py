@@ -18,15 +18,10 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from .._base.errors import Unsupported
 from .._base.source import Location, describe, here
 from .._ops.aten import DATA_DEPENDENT, aten, functional_variant
-from .._ops.fake_results import fake_results
-from .dataflow import Dataflow, sliced
+from .dataflow import Dataflow, renumbered, sliced
 from .foreach import call_for_each
 from .placeholder import Layout, Placeholder, Selection, is_stale, layouts_of, mark_stale, refuse, storage_id
 from .recording import (
-    BOOL,
-    FLOAT,
-    LIST,
-    SCALAR,
     TENSOR,
     Call,
     Input,
@@ -35,13 +30,12 @@ from .recording import (
     arguments,
     flattened,
     schema_of,
-    written_tensors,
 )
 from .scalars import digest, liftable
+from .signatures import EncodedCall, Signature
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
 _MAX_DRAWN_ELEMENTS = 16  # Larger random tensors are noise for the device, not decisions of Python code.
-_DATA_DEPENDENT_TAGS = {torch.Tag.data_dependent_output, torch.Tag.dynamic_output_shape}
 _DATA_DEPENDENT_ERRORS = (fake_tensor.DataDependentOutputException, fake_tensor.DynamicOutputShapeException)
 _NEEDS_VALUES = object()  # the inferred result of a call whose shapes depend on its operands' elements
 _NOISE = {"rand", "randn", "randint", "rand_like", "randn_like", "randint_like", "bernoulli_", "uniform_", "normal_"}
@@ -63,8 +57,8 @@ class Variables(Protocol):
 class Recorder(TorchDispatchMode):
     """Records the calls of one run. It affects only the thread that enters it."""
 
-    def __init__(self, variables: Variables, fake_mode: Any, inferred: dict[Hashable, Any]) -> None:
-        """The FakeTensorMode infers layouts, and recorders that share the dict inferred do that once for each call."""
+    def __init__(self, variables: Variables, fake_mode: Any, signatures: dict[Hashable, Signature]) -> None:
+        """The FakeTensorMode infers layouts, and recorders that share their signatures do that once for each."""
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.recording = Recording()
         self.first_draw: int | None = None
@@ -74,8 +68,7 @@ class Recorder(TorchDispatchMode):
         self.answer: Callable[[Recording, Query], torch.Tensor | None] = lambda *_: None
         """Returns the elements for a query, or None if Python must not read the batch."""
         self._dataflow = Dataflow(self.recording)
-        self._hidden: set[int] = set()  # bases that not even a query may read
-        self._variables, self._inferred = variables, inferred
+        self._variables, self._signatures = variables, signatures
         self._identity = object()
         self._fake_mode = fake_mode
 
@@ -93,7 +86,7 @@ class Recorder(TorchDispatchMode):
         self._random: set[int] = set()  # known bases that depend on a random number
         self._draws: dict[int, tuple[int, torch.Tensor]] = {}  # by call: the index into Recording.draws, and the value
         self._reads_draws = False
-        self._streams: dict[int, tuple[int, Hashable]] = {}  # by the generator's state: the call and its layouts
+        self._streams: dict[int, tuple[int, Signature]] = {}  # the first call, by the generator's state
         self._forward_locations: dict[int, Location] = {}  # by the sequence number of an autograd node
 
     @classmethod
@@ -135,12 +128,6 @@ class Recorder(TorchDispatchMode):
     def read(self, tensor: torch.Tensor) -> torch.Tensor:
         """Returns the elements of a tensor for Python to use, or refuses if this machine cannot know them."""
         return self._read(self.number(tensor))
-
-    def hide(self, tensor: torch.Tensor) -> None:
-        """Makes a tensor unknown, because its elements differ between the steps that share the recording."""
-        base = self._bases[self.number(tensor)]
-        self._stale.add(base)
-        self._hidden.add(base)
 
     def rebind(self, tensor: torch.Tensor, data: torch.Tensor) -> None:
         """Records tensor.data = data."""
@@ -246,13 +233,11 @@ class Recorder(TorchDispatchMode):
         part = sliced(recording, calls, {"answer": number}, {})
         sources = {x.source for x in part.inputs}
         buffers: dict[str, Any] = {x.key: self._values[x.number] for x in part.inputs if x.source == "variable"}
-        bases = {x.number for x in part.inputs}.union(*(self._dataflow.writes[index] for index in calls))
         is_computable = (
             "batch" in sources
             and "hyperparameters" not in sources
             and all(buffer is not None for buffer in buffers.values())
             and not any(schema_of(call.op).is_random for call in part.calls)
-            and self._hidden.isdisjoint(bases)
         )
         query = Query(number, calls, buffers, self._location())
         answer = self.answer(recording, query) if is_computable else None
@@ -277,26 +262,6 @@ class Recorder(TorchDispatchMode):
 
     def _refuse(self, message: str) -> NoReturn:
         raise Unsupported(message + describe(self._location())) from None
-
-    def _encode(self, value: Any, lifts: bool, operands: list[int]) -> tuple[Any, Any]:
-        """Returns an argument's template, and the part of it on which the layouts of the results depend."""
-        kind = type(value)
-        if isinstance(value, torch.Tensor):
-            number = self.number(value)
-            operands.append(number)
-            return (TENSOR, number), self.recording.layouts[number]
-        if lifts and kind in (int, float):
-            self.recording.scalars.append(value)
-            return (SCALAR, len(self.recording.scalars) - 1, kind), kind
-        template: Hashable = value
-        if isinstance(value, (list, tuple)):
-            pairs = [self._encode(item, False, operands) for item in value]
-            return (LIST, *(pair[0] for pair in pairs)), tuple(pair[1] for pair in pairs)
-        if kind is float:
-            template = FLOAT, value.hex()
-        elif kind is bool:
-            template = BOOL, value
-        return template, template
 
     def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
@@ -342,37 +307,35 @@ class Recorder(TorchDispatchMode):
         return self._bind(tensor, number)
 
     def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        schema, lifted = schema_of(op), liftable(op, args)
-        lifts = lifted is not None
-        operands: list[int] = []
-        positional = [self._encode(value, lifts, operands) for value in lifted or args]
-        named = {name: self._encode(value, lifts, operands) for name, value in kwargs.items()}
-        call = Call(op, tuple(pair[0] for pair in positional), tuple((k, pair[0]) for k, pair in named.items()), ())
-        key = op, tuple(pair[1] for pair in positional), tuple((k, pair[1]) for k, pair in named.items())
-        layouts = self._infer(key, call)
-        if layouts is _NEEDS_VALUES:
+        lifted = liftable(op, args)
+        encoded = EncodedCall(op, lifted or args, kwargs, None if lifted is None else _is_number)
+        operands = list(map(self.number, encoded.tensors))
+        signature = self._signature_of(encoded, operands)
+        call = renumbered(encoded.call, operands.__getitem__, len(self.recording.scalars).__add__)
+        self.recording.scalars += encoded.scalars
+        if signature.results is _NEEDS_VALUES:
             return self._evaluate(call)
 
-        given = dict(zip(schema.names, args), **kwargs)
-        written = [self._bases[self.number(tensor)] for tensor in written_tensors(op, given)]
-        sizes = [math.prod(layout.shape) for layout in flattened(layouts) if layout is not None]
+        written = [self._bases[operands[position]] for position in signature.written]
         runs = all(map(self._is_known, operands)) and not any(base in self._names for base in written)
-        runs = runs and (schema.is_view or sum(sizes) <= _MAX_KNOWN_ELEMENTS)
+        runs = runs and (signature.is_view or signature.result_elements <= _MAX_KNOWN_ELEMENTS)
         if self._foreign.intersection(written):
             self._refuse("a tensor is changed in place, but state does not lead to it; add its owner")
-        if schema.is_random:
-            call, runs = self._draw(call, key, given.get("generator"), runs, sum(sizes))
+        if signature.is_random:
+            call, runs = self._draw(call, signature, runs)
         result = self._run(call) if runs else None
         self.recording.overwritten.update(written)
         if not runs:
             self._make_stale(written)
 
         numbers: list[int | None] = []
+        viewed = operands[0] if signature.is_view else None
+        layouts, values = signature.by_result(signature.results), signature.by_result(result)
         results = [
-            self._result(layout, value, operands[0] if schema.is_view else None, args, numbers)
+            self._result(layout, value, viewed, args, numbers)
             if changed is None
-            else self._same(given[changed], layout, numbers)
-            for changed, layout, value in zip(schema.returned, *_by_result(schema.returned, layouts, result))
+            else self._same(encoded.tensors[changed], layout, numbers)
+            for changed, layout, value in zip(signature.returned, layouts, values)
         ]
         if runs:
             self._note_randomness(
@@ -386,28 +349,27 @@ class Recorder(TorchDispatchMode):
             return results[0]
         return tuple(results) or None
 
-    def _infer(self, key: Hashable, call: Call) -> Any:
-        """Returns the layouts of a call's results."""
-        if key not in self._inferred:
-            with self._fake_mode:
-                self._inferred[key] = self._infer_anew(call)
-        return self._inferred[key]
+    def _signature_of(self, encoded: EncodedCall, operands: Sequence[int]) -> Signature:
+        layouts = tuple(map(self.recording.layouts.__getitem__, operands))
+        signature = self._signatures.get((encoded.call, layouts))
+        if signature is None:
+            signature = Signature(encoded, layouts)
+            signature.results = self._infer(signature)
+            self._signatures[encoded.call, layouts] = signature
+        return signature
 
-    def _infer_anew(self, call: Call) -> Any:
-        if torch.Tag.data_dependent_output in call.op.tags:
+    def _infer(self, signature: Signature) -> Any:
+        """Returns the layouts of a call's results."""
+        if signature.returns_elements:
             return _NEEDS_VALUES
-        operands, scalars = self.recording.layouts, self.recording.scalars
-        args, kwargs = arguments(call, lambda n: operands[n].fake(self._fake_mode), scalars.__getitem__)
-        if call.op.__name__.startswith("_grouped_mm."):
-            return grouped_mm_layout(*args)
         try:
-            layouts = layouts_of(fake_results(call.op, args, kwargs))
+            layouts = layouts_of(signature.infer(self._fake_mode))
         except _DATA_DEPENDENT_ERRORS:
             return _NEEDS_VALUES
         except (fake_tensor.UnsupportedOperatorException, NotImplementedError):
-            if _DATA_DEPENDENT_TAGS.intersection(call.op.tags):
+            if signature.may_need_elements:
                 return _NEEDS_VALUES
-            self._refuse(f"the mesh lacks the operator {call.op.overloadpacket}, which is used")
+            self._refuse(f"the mesh lacks the operator {signature.op.overloadpacket}, which is used")
         if any(not isinstance(leaf, Layout) and leaf is not None for leaf in flattened(layouts)):
             return _NEEDS_VALUES
         return layouts
@@ -457,10 +419,10 @@ class Recorder(TorchDispatchMode):
         numbers.append(None)
         return tensor
 
-    def _draw(self, call: Call, key: Hashable, generator: Any, runs: bool, size: int) -> tuple[Call, bool]:
+    def _draw(self, call: Call, signature: Signature, runs: bool) -> tuple[Call, bool]:
         """Prepares a random call, and reports whether it also runs here in case Python reads its result."""
         self.recording.draws.append(None)
-        if generator is not None:
+        if signature.generator is not None:
             if not runs:
                 self._refuse("the mesh cannot use a torch.Generator; pass a seed to the run instead of")
             self._note_read_of_draw()
@@ -470,11 +432,11 @@ class Recorder(TorchDispatchMode):
         stream = int(torch.randint(2**62, ()))
         self.first_draw = self.first_draw or stream
         if stream not in self._streams:
-            self._streams[stream] = len(self.recording.calls), key
-            return call, runs and size <= _MAX_DRAWN_ELEMENTS and len(schema_of(call.op).returned) == 1
-        earlier, earlier_key = self._streams[stream]
+            self._streams[stream] = len(self.recording.calls), signature
+            return call, runs and signature.result_elements <= _MAX_DRAWN_ELEMENTS and len(signature.returned) == 1
+        earlier, earlier_signature = self._streams[stream]
         is_noise = call.op.overloadpacket.__name__ in _NOISE and call.op is not aten.bernoulli_.Tensor
-        if earlier_key != key or not is_noise:
+        if earlier_signature is not signature or not is_noise:
             self._refuse("the random generator was set back, but the mesh cannot draw the same numbers again for")
         return call._replace(repeats=earlier), runs and earlier in self._draws
 
@@ -500,16 +462,5 @@ def _is_composite(op: Any) -> bool:
     return torch.is_inference_mode_enabled() and has_kernel(op.name(), "CompositeImplicitAutograd")
 
 
-def _by_result(returned: Sequence[Any], layouts: Any, result: Any) -> tuple[Sequence[Any], Sequence[Any]]:
-    """Returns the layouts and the values with one item for each result in an operator's schema."""
-    if len(returned) == 1:
-        return [layouts], [result]
-    return layouts or [], result or [None] * len(returned)
-
-
-def grouped_mm_layout(a: torch.Tensor, b: torch.Tensor, offsets: Any = None, *_: Any) -> Layout:
-    """Infers a grouped matmul, whose meta function refuses float32 in some versions although the CPU accepts it."""
-    if a.dim() != b.dim():  # The groups divide the rows of a or the columns of b.
-        return Layout.of(a.new_empty(a.shape[-2], b.shape[-1]))
-    groups = a.shape[0] if a.dim() == 3 else len(offsets)
-    return Layout.of(a.new_empty(groups, a.shape[-2], b.shape[-1]))
+def _is_number(x: Any) -> bool:
+    return type(x) in (int, float)

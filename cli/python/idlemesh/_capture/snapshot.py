@@ -1,5 +1,6 @@
 """Takes note of everything that some objects lead to, so that changes can be found and undone."""
 
+import functools
 import itertools
 import operator
 import random
@@ -7,13 +8,12 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
-from enum import Enum
 from typing import Any, NamedTuple
 
 import numpy as np
 import torch
+from torch.utils.data import DataLoader
 
-from .._symbolic.symbols import NUMBERS, Symbol, pinned
 from .objects import PRIMITIVES, Path, is_named_value, is_optimizer, kind_name, members, set_members, tables_of
 from .placeholder import Placeholder
 
@@ -54,12 +54,11 @@ class Snapshot:
         keeps_counters: bool = True,
         in_optimizer: bool = False,
         ignored: Collection[int] = (),
-        varying: Collection[Path] = (),
     ) -> None:
         """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters.
 
         in_optimizer says that the roots are parts of optimizers or schedulers. ignored has the IDs of objects that the
-        snapshot leaves out. The numbers and the texts at the varying paths are no leaves, and is_current ignores them.
+        snapshot leaves out.
         """
         self.leaves: dict[Path, Leaf] = {}
         """Everything but the tensors."""
@@ -68,10 +67,7 @@ class Snapshot:
         """The first path to each mutable object, by its ID."""
         self.opaque: list[tuple[Path, Any]] = []
         """The objects whose content the snapshot does not have."""
-        self.owners: dict[int, tuple[Any, list[Path]]] = {}
-        """The objects that have varying members, by their IDs, with the paths of those."""
-        self.has_symbols = False
-        self._ignored, self._varying = ignored, varying
+        self._ignored = ignored
         self._differing: weakref.WeakKeyDictionary[Snapshot, list[_Saved]] = weakref.WeakKeyDictionary()
         self._limit, self._keeps_counters = limit, keeps_counters
         self._saved: list[_Saved] = []
@@ -86,7 +82,7 @@ class Snapshot:
             self._visit(path, root, in_optimizer)
 
         # is_current runs before every step, so it reads dicts and tensors without a call of Python code for each.
-        targets = [saved.target for saved in self._saved if id(saved.target) not in self.owners]
+        targets = [saved.target for saved in self._saved]
         tables = [table for x in targets for table in tables_of(x) or ()]
         self._tables = list(filter(dict.__len__, tables))
         self._empty_tables = list(itertools.filterfalse(dict.__len__, tables))  # Most are a module's tables of hooks.
@@ -96,6 +92,11 @@ class Snapshot:
 
     def instances(self, kind: Any) -> Iterator[tuple[Path, Any]]:
         return ((path, x) for path, x in self.objects.values() if isinstance(x, kind))
+
+    @functools.cached_property
+    def loaders(self) -> list[tuple[Path, Any]]:
+        """The DataLoaders among the objects. A guard reads their parts before every step."""
+        return list(self.instances(DataLoader))
 
     def is_current(self) -> bool:
         """Reports whether every object still has the same members, and every small array the same elements."""
@@ -109,7 +110,6 @@ class Snapshot:
             *map(operator.attrgetter("grad"), self._leaf_tensors),
             *map(operator.attrgetter("requires_grad"), self._leaf_tensors),
             *(member for x in self._others for member in (members(x) or {}).values()),
-            *(member for x, paths in self.owners.values() for member in _fixed_members(x, paths)),
         ]
 
     def restore(self, current: "Snapshot | None" = None) -> None:
@@ -132,13 +132,11 @@ class Snapshot:
 
     def _differing_from(self, other: "Snapshot") -> list[_Saved]:
         if other not in self._differing:
-            known = {id(saved.target): saved.members for saved in other._saved if id(saved.target) not in other.owners}
+            known = {id(saved.target): saved.members for saved in other._saved}
             self._differing[other] = [x for x in self._saved if not _have_same(x.members, known.get(id(x.target)))]
         return self._differing[other]
 
     def _visit(self, path: Path, x: Any, in_optimizer: bool) -> None:
-        if issubclass(type(x), Symbol):
-            x, self.has_symbols = pinned(x), True
         if type(x) in PRIMITIVES or isinstance(x, np.generic):
             self.leaves[path] = x if type(x) in PRIMITIVES else x.item()
             return
@@ -158,8 +156,7 @@ class Snapshot:
             self._visit_without_members(path, x)
             return
         followed = found if self._limit is None else self._limit(x, found)
-        is_restored = followed is found and not isinstance(x, tuple)
-        if is_restored:
+        if followed is found and not isinstance(x, tuple):
             self._saved.append(_save(x, found))
         if not is_tensor:
             self.leaves[path] = _container(x, followed)
@@ -167,11 +164,7 @@ class Snapshot:
             self._contents.append((x.detach(), x.detach().clone()))
         in_optimizer = in_optimizer or is_optimizer(x) or isinstance(x, torch.optim.lr_scheduler.LRScheduler)
         for label, member in followed.items():
-            inner = *path, label
-            if is_restored and self._varying and inner in self._varying and _can_vary(member):
-                self.owners.setdefault(id(x), (x, []))[1].append(inner)
-            else:
-                self._visit(inner, member, in_optimizer and not label.startswith((".params[", ".grad")))
+            self._visit((*path, label), member, in_optimizer and not label.startswith((".params[", ".grad")))
 
     def _visit_without_members(self, path: Path, x: Any) -> None:
         leaf = self.leaves[path] = _without_members(x)
@@ -245,17 +238,6 @@ def _container(x: Any, followed: Mapping[str, Any]) -> Leaf:
     if isinstance(x, dict):
         return "dict", tuple(followed)
     return "object", tuple(followed), kind_name(x)
-
-
-def _can_vary(x: Any) -> bool:
-    return isinstance(x, (*NUMBERS, str)) and not isinstance(x, (bool, Enum))
-
-
-def _fixed_members(x: Any, varying: Collection[Path]) -> list[Any]:
-    found = members(x) or {}
-    for path in varying:
-        found[path[-1]] = _can_vary(found.get(path[-1]))
-    return list(found.values())
 
 
 def _has_changed(saved: _Saved) -> bool:

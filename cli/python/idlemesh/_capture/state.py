@@ -15,7 +15,7 @@ from torch.utils.weak import WeakIdKeyDictionary
 from .._base.errors import InvalidInput, Unsupported
 from .._base.tree import checksum
 from .fused_optimizers import is_fused
-from .objects import Path, is_compiled, is_optimizer, members, name_of, set_member
+from .objects import Path, is_compiled, is_optimizer, name_of
 from .placeholder import Layout, Placeholder, is_number, is_stale, storage_id
 from .recorder import Recorder
 from .snapshot import GENERATORS, Found, Leaf, RandomState, Snapshot, is_counter, value_leaf
@@ -89,10 +89,10 @@ class View:
         return found
 
 
-class _OutsideHosts:
-    """Limits a snapshot to what the class Hosts does not follow: no scheduler, and no optimizer's settings.
+class _WithoutOptimizers:
+    """Limits a snapshot to what the class Optimizers does not follow: no scheduler, and no optimizer's settings.
 
-    It follows the state of a traced optimizer, but keeps the snapshot from restoring it, because a twin advances it.
+    It follows the state of a traced optimizer, but keeps the snapshot from restoring it, because a proxy advances it.
     """
 
     def __init__(self) -> None:
@@ -131,10 +131,6 @@ class State:
         self.variables: dict[str, Variable] = {}
         self.changing: set[str] = set()
         """The names of the variables that a step has changed."""
-        self.ignored: dict[int, Any] = {}
-        """The objects that views leave out, by their IDs."""
-        self.varying: frozenset[Path] = frozenset()
-        """Where views leave out a number or a text, because it differs from step to step."""
         self._paths: dict[Path, Any] = {(label,): root for label, root in roots.items()}
         self._originals: dict[Hashable, str] = {}
         self._made = WeakIdKeyDictionary()  # tensors with stale elements that a step has left in the objects
@@ -172,13 +168,12 @@ class State:
     def undoing(self) -> Iterator[None]:
         """Undoes a step that is recorded within the context, and sets the random generators back."""
         view, changing, backup, random = self.view, set(self.changing), self.backup(), self.random_state()
-        varying = self.varying
         try:
             yield
         finally:
             backup.restore()
             random.restore()
-            self.view, self.changing, self.varying = view, changing, varying
+            self.view, self.changing = view, changing
 
     def backup(self) -> Snapshot:
         """Returns a snapshot that includes the optimizers and the schedulers."""
@@ -194,24 +189,11 @@ class State:
         """Looks at the objects again, after something else than a recorded step has changed them."""
         self.view = self._view(self._look())
 
-    def go_to(self, view: View, values: Mapping[Path, Any]) -> None:
-        """Brings the objects from the current view to another, with its varying values."""
+    def go_to(self, view: View) -> None:
+        """Brings the objects from the current view to another, which replays the side effects between them."""
         if view is not self.view:
             view.snapshot.restore(self.view.snapshot)
             self.view = view
-        for owner, paths in view.snapshot.owners.values():
-            for path in paths:
-                set_member(owner, path[-1], values[path])
-
-    def varying_values(self) -> dict[Path, Any]:
-        values = {}
-        for owner, paths in self.view.snapshot.owners.values():
-            found = members(owner) or {}
-            values.update({path: found[path[-1]] for path in paths})
-        return values
-
-    def path_of(self, x: Any) -> Path | None:
-        return self.view.snapshot.objects.get(id(x), (None,))[0]
 
     def name_of(self, tensor: torch.Tensor) -> str | None:
         return self.view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
@@ -249,7 +231,7 @@ class State:
         return assigned
 
     def _look(self) -> Snapshot:
-        return Snapshot(self._paths, _OutsideHosts(), keeps_counters=False, ignored=self.ignored, varying=self.varying)
+        return Snapshot(self._paths, _WithoutOptimizers(), keeps_counters=False)
 
     def _name_originals(self, snapshot: Snapshot) -> None:
         self._originals, self.changing = {}, set()

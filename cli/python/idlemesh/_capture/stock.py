@@ -1,4 +1,7 @@
-"""Names the functions and the layers without weights that PyTorch ships, so that any process can find them again."""
+"""Names PyTorch's stock functions and its layers without weights, so that any process can find them again.
+
+A step may replace an activation by another. A checkpoint holds no code, so it can carry that change only by a name.
+"""
 
 import functools
 from types import BuiltinFunctionType, FunctionType

@@ -57,7 +57,7 @@ class _Part(NamedTuple):
 
 @dataclass(frozen=True)
 class Split:
-    """How a recording is divided. It holds for all lengths of the recording's family."""
+    """How a recording is divided. It holds for all lengths of the recording's pattern."""
 
     rank: _Part
     update: _Part

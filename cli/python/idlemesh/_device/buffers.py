@@ -9,7 +9,7 @@ import torch
 
 from .._base.source import Location
 from .._capture.placeholder import Layout
-from .signatures import Reinterpreted, Signature
+from .signatures import DeviceSignature, Reinterpreted
 
 
 class Owner:
@@ -62,7 +62,7 @@ class Buffer:
         """Whether a queued call has ever overwritten it."""
 
 
-Path = tuple[Signature, int, "Path | None"]
+Path = tuple[DeviceSignature, int, "Path | None"]
 """The call that makes a view from its parent, the view's position among that call's results, and the parent's path."""
 
 
@@ -99,7 +99,7 @@ class Value:
 class Entry:
     """A queued call."""
 
-    signature: Signature
+    signature: DeviceSignature
     operands: list[Value]
     results: list[Value]
     """The tensors that the call creates."""

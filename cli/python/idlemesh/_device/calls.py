@@ -7,7 +7,7 @@ import torch
 
 from .._capture.placeholder import Layout
 from .buffers import Value
-from .signatures import Signature, is_lifted
+from .signatures import DeviceSignature, is_lifted
 from .tensor import DeviceTensor, wrap
 
 
@@ -39,7 +39,7 @@ def describe_arguments(
     return True
 
 
-def views_of(signature: Signature, tensor: DeviceTensor) -> Any:
+def views_of(signature: DeviceSignature, tensor: DeviceTensor) -> Any:
     """Returns the results of a call that only describes parts of its operand."""
     parent, owner = tensor._value, tensor._owner
     if type(signature.results) is Layout:
@@ -49,7 +49,7 @@ def views_of(signature: Signature, tensor: DeviceTensor) -> Any:
 
 
 def nested_results(
-    signature: Signature, results: Sequence[DeviceTensor | None], tensors: Sequence[DeviceTensor]
+    signature: DeviceSignature, results: Sequence[DeviceTensor | None], tensors: Sequence[DeviceTensor]
 ) -> Any:
     """Nests a call's flattened results as its operator returns them."""
     returned = signature.returned
@@ -57,7 +57,7 @@ def nested_results(
         return results[0] if returned[0] is None else tensors[returned[0]]
     remaining = iter(results)
     nested = []
-    for operand, layouts in zip(returned, signature.by_result()):
+    for operand, layouts in zip(returned, signature.by_result(signature.results)):
         own = [next(remaining) for _ in layouts] if isinstance(layouts, list) else next(remaining)
         nested.append(own if operand is None else tensors[operand])
     return nested[0] if len(nested) == 1 else tuple(nested) or None

@@ -26,7 +26,7 @@ from .calls import describe_arguments, nested_results, views_of
 from .collector import Collector
 from .executor import Executor
 from .memory import have_same_bytes, is_shared
-from .signatures import Route, Signature, is_storable
+from .signatures import DeviceSignature, Route, is_storable
 from .statistics import Statistics
 from .tensor import DeviceTensor, wrap
 
@@ -64,7 +64,7 @@ class Dispatcher:
         self._process = os.getpid()
         self._plain_keys = torch._C._dispatch_tls_local_include_set(), torch._C._dispatch_tls_local_exclude_set()
         self._ids = itertools.count(1)
-        self._signatures: dict[tuple[Any, ...], Signature] = {}
+        self._signatures: dict[tuple[Any, ...], DeviceSignature] = {}
         self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}  # of host tensors, by their identity
         self._is_forward_open = False  # whether autograd has recorded calls whose backward pass is still to come
         self._has_backward = False  # whether a backward pass has ended since the last forward pass began
@@ -209,7 +209,7 @@ class Dispatcher:
         if not is_shared(buffer.loan):
             buffer.loan = None
 
-    def _writes_to_loan(self, signature: Signature, tensors: Sequence[DeviceTensor]) -> bool:
+    def _writes_to_loan(self, signature: DeviceSignature, tensors: Sequence[DeviceTensor]) -> bool:
         """Settles the loans of a call's operands, and reports whether an array must see the call's result."""
         with self.outside_script():
             for buffer in (tensor._value.buffer for tensor in tensors):
@@ -321,17 +321,17 @@ class Dispatcher:
         kwargs: dict[str, Any],
         lifts: bool,
         tensors: list[DeviceTensor],
-    ) -> Signature:
+    ) -> DeviceSignature:
         if len(self._signatures) == _MAX_SIGNATURES:
             self._signatures.clear()
         with self.outside_script():
-            signature = Signature(op, args, kwargs, lifts, [tensor._value.key for tensor in tensors])
+            signature = DeviceSignature(op, args, kwargs, lifts, [tensor._value.key for tensor in tensors])
         self._signatures[tuple(key)] = signature
         return signature
 
     def _enqueue(
         self,
-        signature: Signature,
+        signature: DeviceSignature,
         tensors: list[DeviceTensor],
         scalars: list[float],
         seed: int | None,

@@ -29,8 +29,8 @@ from .lengths import MAX_EXAMPLES, Box, Example, Pattern, find_pattern
 from .segment import Segment
 
 _MAX_GRAPHS = 256
-_MAX_FAMILIES = 256
-_MAX_PATTERNS = 4  # of one family
+_MAX_FORMS = 256
+_MAX_PATTERNS = 4  # of one form
 _ANNOUNCED_CALLS = 1000  # Lowering so many takes over a second.
 _SEEDS = "seeds"
 
@@ -62,7 +62,7 @@ class Refused(NamedTuple):
 
 
 @dataclass
-class _Family:
+class _FormGraphs:
     """The segments of one form."""
 
     values: HostValues
@@ -81,18 +81,18 @@ class Graphs:
         """The numbers of the graphs that the service can forget."""
         self.count = 0
         self._check = check
-        self._families: OrderedDict[Hashable, _Family] = OrderedDict()
+        self._forms: OrderedDict[Hashable, _FormGraphs] = OrderedDict()
         self._graphs: OrderedDict[int, Graph] = OrderedDict()
 
     def of(self, segment: Segment) -> Compiled | Refused:
-        family = self._family_of(segment)
-        step = family.values.add_scalars(np.array(segment.scalars, np.float64), ())
-        slots = family.values.slots()
-        if slots != family.slots:  # A number that the graphs have as a constant has changed.
-            family.slots = slots
-            family.exact = {}
-            family.patterns = {pattern: [] for pattern in family.patterns}
-        graph, point = self._find(family, segment)
+        cached = self._graphs_of(segment)
+        step = cached.values.add_scalars(np.array(segment.scalars, np.float64), ())
+        slots = cached.values.slots()
+        if slots != cached.slots:  # A number that the graphs have as a constant has changed.
+            cached.slots = slots
+            cached.exact = {}
+            cached.patterns = {pattern: [] for pattern in cached.patterns}
+        graph, point = self._find(cached, segment)
         if isinstance(graph, Refused):
             return graph
         self._graphs[graph.number] = graph
@@ -100,7 +100,7 @@ class Graphs:
         if len(self._graphs) > _MAX_GRAPHS:
             self._drop(self._graphs.popitem(last=False)[1])
         lengths = [np.array(length, np.int64) for length in point]
-        return Compiled(graph, [family.values.vector(step, slots), _seed_words(segment.seeds), *lengths])
+        return Compiled(graph, [cached.values.vector(step, slots), _seed_words(segment.seeds), *lengths])
 
     def location_of(self, graph: int, node: str) -> Location:
         return self._graphs[graph].locations.get(node, ()) if graph in self._graphs else ()
@@ -108,46 +108,46 @@ class Graphs:
     def _drop(self, graph: Graph) -> None:
         self.dropped.append(graph.number)
         graph.is_defined = False
-        for family in self._families.values():
-            family.exact = {key: other for key, other in family.exact.items() if other is not graph}
+        for cached in self._forms.values():
+            cached.exact = {key: other for key, other in cached.exact.items() if other is not graph}
 
-    def _family_of(self, segment: Segment) -> _Family:
+    def _graphs_of(self, segment: Segment) -> _FormGraphs:
         form = segment.form
-        family = self._families.pop(form, None)
-        if family is None:
+        cached = self._forms.pop(form, None)
+        if cached is None:
             values = HostValues(segment.recording())
-            family = _Family(values, values.slots())
-        self._families[form] = family
-        if len(self._families) > _MAX_FAMILIES:
-            self._families.popitem(last=False)
-        return family
+            cached = _FormGraphs(values, values.slots())
+        self._forms[form] = cached
+        if len(self._forms) > _MAX_FORMS:
+            self._forms.popitem(last=False)
+        return cached
 
-    def _find(self, family: _Family, segment: Segment) -> tuple[Graph | Refused, Point]:
+    def _find(self, cached: _FormGraphs, segment: Segment) -> tuple[Graph | Refused, Point]:
         integers, key = segment.integers, segment.digest
-        if key in family.exact:
-            return family.exact[key], ()
-        for pattern in family.patterns:
+        if key in cached.exact:
+            return cached.exact[key], ()
+        for pattern in cached.patterns:
             point = pattern.point_of(integers)
-            graph = None if point is None else self._merged(family, pattern, point, segment)
+            graph = None if point is None else self._merged(cached, pattern, point, segment)
             if graph is not None and point is not None:
                 return graph, point
         recording = segment.recording()
-        if self._adds_pattern(family, Example(integers, recording)):
-            return self._find(family, segment)
-        family.exact[key] = self._compile(segment, recording, family.slots)
-        return family.exact[key], ()
+        if self._adds_pattern(cached, Example(integers, recording)):
+            return self._find(cached, segment)
+        cached.exact[key] = self._compile(segment, recording, cached.slots)
+        return cached.exact[key], ()
 
-    def _adds_pattern(self, family: _Family, example: Example) -> bool:
-        is_known = any(np.array_equal(example.integers, other.integers) for other in family.examples)
-        is_covered = any(pattern.point_of(example.integers) is not None for pattern in family.patterns)
-        if is_known or is_covered or len(family.patterns) == _MAX_PATTERNS:
+    def _adds_pattern(self, cached: _FormGraphs, example: Example) -> bool:
+        is_known = any(np.array_equal(example.integers, other.integers) for other in cached.examples)
+        is_covered = any(pattern.point_of(example.integers) is not None for pattern in cached.patterns)
+        if is_known or is_covered or len(cached.patterns) == _MAX_PATTERNS:
             return False
-        family.examples = [example, *family.examples[: MAX_EXAMPLES - 1]]
-        pattern = find_pattern(family.examples) if len(family.examples) > 2 else None
+        cached.examples = [example, *cached.examples[: MAX_EXAMPLES - 1]]
+        pattern = find_pattern(cached.examples) if len(cached.examples) > 2 else None
         if pattern is None:
             return False
-        family.patterns[pattern] = []
-        family.examples = []
+        cached.patterns[pattern] = []
+        cached.examples = []
         return True
 
     def _compile(self, segment: Segment, recording: Recording, slots: Slots) -> Graph | Refused:
@@ -164,9 +164,9 @@ class Graphs:
             order_unchecked(lowered.graph)
             return self._new_graph(encoder, encoder.encode(lowered), [])
 
-    def _merged(self, family: _Family, pattern: Pattern, point: Point, segment: Segment) -> Graph | None:
+    def _merged(self, cached: _FormGraphs, pattern: Pattern, point: Point, segment: Segment) -> Graph | None:
         """Returns the graph that serves a point and its neighbours, or None if their lowered graphs differ."""
-        known = family.patterns[pattern]
+        known = cached.patterns[pattern]
         for box, graph in known:
             if box.contains(point):
                 return graph
@@ -176,7 +176,7 @@ class Graphs:
         boxes = list(pattern.boxes())
         for box in boxes:
             with suppress(Exception), collecting_rarely():  # A length beyond the known ones may be impossible.
-                graph = self._merge(recording, family.slots, pattern, box)
+                graph = self._merge(recording, cached.slots, pattern, box)
                 known.append((box, graph))
                 return graph
         known.append((boxes[0], None))

@@ -29,7 +29,7 @@ def _method(function: _Binary, *, is_tracked: bool, guarded: _Binary | None, is_
     """Returns a binary method of Size. The guarded function of the operands must keep its value at other points."""
 
     def method(size: "Size", other: Any) -> Any:
-        if not issubclass(type(other), int):  # A symbol passes for an int with isinstance.
+        if not isinstance(other, int):
             return NotImplemented
         operands = (other, size) if is_reflected else (size, other)
         values = [int.__int__(x) for x in operands]

@@ -1,4 +1,4 @@
-"""Merges the graphs of a family's lengths into one, whose nodes take their sizes from a table or from formulas.
+"""Merges the graphs of a pattern's lengths into one, whose nodes take their sizes from a table or from formulas.
 
 See gpu/internal/runner/ops/resized.go for the runner's side.
 """

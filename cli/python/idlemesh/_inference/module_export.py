@@ -1,6 +1,6 @@
 """Writes a module as a graph with named inputs and outputs, whose batch size and lengths stay variable.
 
-Each variable size is a length of a family of recordings, whose graph holds within a range. PyTorch makes other calls
+Each variable size is a length of a dynamic recording, whose graph holds within a range. PyTorch makes other calls
 just outside that range: for an axis of one element, and for a slice that takes a whole table of positions. Those edges
 have graphs of their own.
 """
@@ -29,9 +29,9 @@ from .._capture.state import State
 from .._compile.compare import Comparison
 from .._compile.program import NUMBER, Program
 from .._compile.replay import NO_SLOTS, lower
-from .._dynamic_shapes.families import Axes, Example, Family, Sizes, stand_in
 from .._dynamic_shapes.formulas import Fit, NoFit, Point, full_basis
 from .._dynamic_shapes.guards import Guarding
+from .._dynamic_shapes.recordings import Axes, DynamicRecording, Example, Sizes, meta_batch
 from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
 from .._format.precision import Precision
@@ -40,7 +40,7 @@ from .traced_model import call_module, check_inference, check_results
 
 _MAX_BATCH, _MAX_LENGTH = 1024, 8192
 _MAX_ELEMENTS = 1 << 26  # of the largest input, at the largest batch size and the length of the example
-_GRID = 4  # values of each length, among which a family finds its formulas
+_GRID = 4  # values of each length, among which the formulas are fitted
 
 Range = tuple[int, int]
 """The least and the greatest value of a length."""
@@ -53,7 +53,7 @@ class _Variant:
     """The graph for the inputs at which some lengths are at an edge."""
 
     edges: Edges
-    family: Family | None
+    dynamic: DynamicRecording | None
     """Is None if no length is free."""
     base: Point
     recording: Recording
@@ -191,7 +191,7 @@ class ModuleExport:
 
     def _batch_at(self, edges: Edges, point: Point) -> Batch:
         values = iter(point)
-        return stand_in(self._batch, self._axes.sizes_at(tuple(edge or next(values) for edge in edges)))
+        return meta_batch(self._batch, self._axes.sizes_at(tuple(edge or next(values) for edge in edges)))
 
     def _variant(self, edges: Edges, own: Point) -> _Variant:
         """Records the model with its free lengths just below those of the example. It may raise NoFit."""
@@ -204,18 +204,18 @@ class ModuleExport:
             if example is None or examples and example.kind() != examples[0].kind():
                 raise NoFit
             examples.append(example)
-        return _Variant(edges, Family(examples) if tops else None, points[0], examples[0].recording)
+        return _Variant(edges, DynamicRecording(examples) if tops else None, points[0], examples[0].recording)
 
     def _ranges(self, variant: _Variant, limits: Sequence[Range]) -> list[Range]:
         """Returns the values of each free length, within some limits, at which a variant's graph is right."""
-        family = variant.family
-        if family is None:
+        dynamic = variant.dynamic
+        if dynamic is None:
             return []
 
         def covers(point: Point) -> bool:
-            if not family.covers(point):
-                family.verify(point, self._batch_at(variant.edges, variant.base), self._probe)
-            return family.covers(point)
+            if not dynamic.covers(point):
+                dynamic.verify(point, self._batch_at(variant.edges, variant.base), self._probe)
+            return dynamic.covers(point)
 
         if not covers(variant.base):
             raise NoFit
@@ -226,25 +226,25 @@ class ModuleExport:
                 corner[axis] = _farthest(corner, axis, limit[end], covers)
             ends.append(corner)
         # A test such as length % 8 == 0 can fail between the ends.
-        lows, highs = ([_unbroken(variant.base, axis, n, family.covers) for axis, n in enumerate(x)] for x in ends)
+        lows, highs = ([_unbroken(variant.base, axis, n, dynamic.covers) for axis, n in enumerate(x)] for x in ends)
         if any(high - low < _GRID for low, high in zip(lows, highs)):
             raise NoFit
         return list(zip(lows, highs))
 
     def _add_graph(self, variant: _Variant, ranges: Sequence[Range]) -> list[Recording]:
         """Adds a variant's graph, and returns its recordings at the extremes."""
-        program, family = self._program, variant.family
+        program, dynamic = self._program, variant.dynamic
 
         def encode(graph: GraphModule) -> Encoded:
             return program.encode(graph, variant.recording, NO_SLOTS, self._inputs)
 
-        if family is None:
+        if dynamic is None:
             program.variants.append(encode(lower(variant.recording, NO_SLOTS, stacks_results=False)))
             return [variant.recording]
 
         def recording_at(point: Point) -> Recording:
-            recording = family.pattern.resize(variant.recording, point)
-            return replace(recording, scalars=family.scalars_at(point, recording.scalars))
+            recording = dynamic.pattern.resize(variant.recording, point)
+            return replace(recording, scalars=dynamic.scalars_at(point, recording.scalars))
 
         def lower_at(point: Point) -> GraphModule:
             return lower(recording_at(point), NO_SLOTS, stacks_results=False)

@@ -9,13 +9,14 @@ from typing import Any
 
 import torch
 
-from .._base.errors import InvalidInput, Unsupported, listed, warn
+from .._base.errors import InvalidInput, Unsupported, listed
 from .._base.source import describe
 from .._base.tree import Array, Structure, flatten
 from .._capture.function import Batch, Tracer
-from .._capture.journal import changed_names
 from .._capture.opaque import Watch
 from .._capture.recording import Recording
+from .._capture.side_effects import changed_names, difference
+from .._capture.snapshot import RandomState, Snapshot
 from .._capture.state import State
 from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import MAX_VARIANTS, Program, batch_inputs, require_room, selection
@@ -23,12 +24,11 @@ from .._compile.replay import NO_SLOTS, lower
 from .._compile.weight_files import WeightFiles
 from .._format.precision import Precision
 from .._ops.aten import DATA_DEPENDENT
-from .trace_cache import Recorded, TraceCache
+from .module_traces import ModuleTraces, Recorded
 from .weights import Weights
 
 _MAX_REPLACED_BYTES = 256 << 20
 _SPARE_VARIANTS = 50  # One item of a pipeline can add many.
-_RANDOM_NUMBER, _UNSEEN_VALUE = "a random number", "a Python value"
 _SAME_RESULTS = "the module must return at least one tensor, and equally many for all batches"
 
 
@@ -59,15 +59,17 @@ class TracedModel:
         self._state = State({"": model})
         self._tracer, self._weights = Tracer(self._state), Weights(trace_every_step)
         self._program = Program(directory, self._weights.variables, precision, files=WeightFiles(model.modules))
-        self._traces = TraceCache[_Result]("the module", self._state, trace_every_step)
+        self._traces = ModuleTraces[_Result]("the module", self._state, trace_every_step)
         self._by_graph: dict[Hashable, _Result] = {}
         self._last = Recording()
         self._structure = flatten(None)[1]  # of the last call's result
+        self._stores_tensors = False  # whether the last recorded call has stored a tensor in the module
+        self._irreversible: list[str] = []  # the opaque objects that it has changed
         self._seed, self._count = int(torch.randint(2**31, ())), 0
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
         own = Batch.of(batch, is_readable=True)
-        result = self._traces.get(own.key(), own, self._record_alone, functools.partial(self._result_of, own))
+        result = self._traces.get("forward", own, self._record_alone, functools.partial(self._result_of, own))
         self._count += 1
         inputs = batch_inputs(own.tensors) | selection(result.variant, self._seed, self._count)
         if self._program.types and inputs.keys() != self._program.types.keys():
@@ -98,12 +100,22 @@ class TracedModel:
         return recorder.finish()
 
     def _record_alone(self, batch: Batch) -> Recorded:
-        """Records a call, and undoes it."""
-        with self._state.borrowed(), self._state.undoing():
+        """Records a call, and undoes it. The result can redo what the call has done to Python values."""
+        state = self._state
+        with state.borrowed(), state.undoing():
+            before, random = state.view, state.random_state()
+            watch = Watch(before.snapshot)
             recording = self._record(batch)
             self._check(recording, self._structure)
-        recording.assigned = {}  # Attributes that hold results, such as caches, stay on the mesh.
-        return Recorded(recording, self._structure)
+            self._stores_tensors = bool(recording.assigned)
+            self._irreversible = watch.changes()
+            # A stored tensor has no elements here, so it must go, and with it the values that may describe it.
+            keeps_objects = not self._stores_tensors and bool(difference(before.leaves, state.view.leaves))
+            redo = None
+            if keeps_objects or random.has_advanced():
+                redo = functools.partial(_redo, state.backup() if keeps_objects else None, state.random_state())
+        recording.assigned = {}
+        return Recorded(recording, self._structure, redo)
 
     def _result_of(self, batch: Batch, recorded: Recorded) -> _Result:
         """Returns the variant for a recording with the present weights, which it adds if it is new."""
@@ -113,7 +125,10 @@ class TracedModel:
             return self._by_graph[key]
         require_room(self._by_graph, self._last, recording)
         graph = lower(recording, NO_SLOTS, stacks_results=False)
-        self._examine(batch, recorded.recording, graph)
+        if self._stores_tensors:
+            self._require_only_caches(batch)
+        if self._compares and not self._by_graph:
+            self._compare(batch, recorded.recording, graph)
         self._program.add(graph, recording, NO_SLOTS)
         self._program.write_weights()
         layouts = [recording.layouts[number] for number in recording.results.values()]
@@ -122,28 +137,14 @@ class TracedModel:
         self._last = recording
         return self._by_graph[key]
 
-    def _examine(self, batch: Batch, recording: Recording, graph: torch.fx.GraphModule) -> None:
-        """Warns of the values that a new graph freezes, and compares the first graph with eager PyTorch."""
+    def _compare(self, batch: Batch, recording: Recording, graph: torch.fx.GraphModule) -> None:
+        if self._irreversible:
+            warn_skipped(f"the module changes {self._irreversible[0]}, which cannot be set back")
+            return
         state = self._state
-        with torch.random.fork_rng(devices=[]), state.borrowed():
-            before, random = state.backup(), state.random_state()
-            first = self._record(batch)
-            watch = Watch(before)
-            frozen = [_RANDOM_NUMBER] if random.has_advanced() else self._carried(batch, first)
-            opaque = watch.changes()
-            is_irreversible = bool(opaque) or _UNSEEN_VALUE in frozen
-            frozen = opaque + frozen
-            names = listed(frozen)
-            if frozen:
-                warn(f"the module uses {names}, which changes from call to call but is frozen on the mesh")
-            if is_irreversible or _RANDOM_NUMBER in frozen:
-                self._traces.freeze()
-            if not self._compares or self._by_graph:
-                return
-            if is_irreversible:
-                warn_skipped(f"{names} changes from call to call")
-            else:
-                Comparison(state, before, random, self._call, batch, recording).run(graph, stacks_results=False)
+        with state.borrowed(), state.undoing():
+            comparison = Comparison(state, state.backup(), state.random_state(), self._call, batch, recording)
+            comparison.run(graph, stacks_results=False)
 
     def _check(self, recording: Recording, structure: Structure) -> None:
         check_inference(recording, self._state)
@@ -151,22 +152,41 @@ class TracedModel:
         if self._by_graph and len(recording.results) != len(self._last.results):
             raise Unsupported(_SAME_RESULTS)
 
-    def _carried(self, batch: Batch, first: Recording) -> list[str]:
-        """Calls the module twice more, and names what it carries from call to call.
+    def _require_only_caches(self, batch: Batch) -> None:
+        """Refuses a module that stores a tensor, unless every call would give the same without the earlier ones."""
+        with self._state.borrowed(), self._state.undoing():
+            carried = self._irreversible or self._carried(batch)
+        if carried:
+            raise Unsupported(
+                f"the module stores a tensor and carries {listed(carried)} from call to call, but map runs each batch "
+                "by itself; pass such state in the batch and return it, or use idlemesh.loop"
+            )
+
+    def _carried(self, batch: Batch) -> list[str]:
+        """Calls the module three times, and names what it carries from call to call.
 
         A cache is no such thing, since the first call fills it and later calls leave it alone.
         """
         state = self._state
+        first = self._record(batch)
         from_batch = first.depending_on_batch()
         second = self._record(batch)
-        between = state.view
+        between, random = state.view, state.random_state()
         third = self._record(batch)
         read = (x.key for x in second.inputs if x.source == "variable" and x.key in first.assigned)
         carried = [name for name in read if first.assigned[name] in from_batch or name in third.assigned]
         carried += changed_names(between.leaves, state.view.leaves)
-        if not carried and len({Recorded(x, self._structure).contents() for x in (second, third)}) > 1:
-            return [_UNSEEN_VALUE]
+        differs = len({Recorded(x, self._structure).contents() for x in (second, third)}) > 1
+        if not carried and differs and not random.has_advanced():
+            return ["a value that the package cannot see"]
         return carried
+
+
+def _redo(objects: Snapshot | None, random: RandomState) -> None:
+    if objects is not None:
+        objects.restore()
+    with torch.random.fork_rng(devices=[]):  # The mesh draws the numbers that PyTorch's generator would.
+        random.restore()
 
 
 def call_module(model: Callable[..., Any], batch: Any) -> tuple[dict[str, torch.Tensor], Structure]:

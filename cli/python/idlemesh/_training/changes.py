@@ -1,14 +1,15 @@
 """Reports what the loader and each step have done to the user's objects, in the form of the journal."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from .._base.errors import Unsupported
-from .._capture.journal import Journal, difference, is_object
 from .._capture.objects import Path, is_below
-from .._capture.snapshot import Leaf, leaf_of
+from .._capture.side_effects import difference, is_object
+from .._capture.snapshot import Leaf
 from .._capture.state import State, View
-from .schedulers import Hosts
+from .._checkpoint.journal import Journal
+from .optimizers import Optimizers
 
 _MAX_DIFFERENCES = 2000
 
@@ -16,12 +17,11 @@ _MAX_DIFFERENCES = 2000
 class Changes:
     """Compares the objects of a borrowed state with their last report."""
 
-    def __init__(self, state: State, hosts: Hosts) -> None:
-        self._state, self._hosts = state, hosts
-        optimizers = state.view.counters | hosts.leaves | hosts.initial_leaves()
-        self.journal = Journal(state.view.leaves | optimizers, state.view.snapshot)
-        self._values: Mapping[Path, Leaf] = {}
-        self._settings = hosts.leaves
+    def __init__(self, state: State, optimizers: Optimizers) -> None:
+        self._state, self._optimizers = state, optimizers
+        of_optimizers = state.view.counters | optimizers.leaves | optimizers.initial_leaves()
+        self.journal = Journal(state.view.leaves | of_optimizers, state.view.snapshot)
+        self._settings = optimizers.leaves
         self._differences: dict[tuple[bytes, bytes], dict[Path, Leaf]] = {}
         self._watched = [(name, tensor) for name, tensor in state.view.tensors.items() if not tensor.is_inference()]
         self.accept_tensors()
@@ -39,13 +39,11 @@ class Changes:
             self.journal.note_objects(self._differences[key], after.snapshot)
         return self._differences[key]
 
-    def outside_views(self) -> dict[Path, Leaf]:
-        """Returns the varying values and the optimizers' settings that have changed since the last call."""
-        self._hosts.refresh()
-        values, settings = self._values, self._settings
-        self._values = {path: leaf_of(x) for path, x in self._state.varying_values().items()}
-        self._settings = self._hosts.leaves
-        return difference(values, self._values) | difference(settings, self._settings)
+    def of_settings(self) -> dict[Path, Leaf]:
+        """Returns the settings of the optimizers and the schedulers that have changed since the last call."""
+        self._optimizers.refresh()
+        before, self._settings = self._settings, self._optimizers.leaves
+        return difference(before, self._settings)
 
     def accept_tensors(self) -> None:
         self._versions = [tensor._version for _, tensor in self._watched]

@@ -19,8 +19,7 @@ from .._capture.scalars import HostValues
 from .._capture.snapshot import Leaf, RandomState
 from .._compile.split import Split, refuse_division
 from .._dynamic_shapes.formulas import Point
-from .audit import Outline
-from .schedulers import HostStep
+from .._traces.outline import Outline
 from .steps import Steps
 from .variants import Phase, Step, Variant
 
@@ -136,7 +135,7 @@ class Groups:
         ours, theirs = (self._with_values(self._update_of(x).users_calls, x) for x in (first, step))
         if not ours.constants and (ours.calls, ours.scalars) == (theirs.calls, theirs.scalars):
             return
-        difference = Outline(ours, HostStep(), {}).difference(Outline(theirs, HostStep(), {}))
+        difference = Outline(ours).difference(Outline(theirs))
         if difference is not None:
             refuse_division(f"the update differs between the batches of a group in {difference}")
 

@@ -12,17 +12,17 @@ from torch.utils.data import DataLoader
 from .._base.errors import InvalidInput, listed, warn
 from .._base.progress import progress_bar
 from .._base.tree import checksum
+from .._capture.evaluation import enter_evaluation, leave_evaluation
 from .._capture.function import Batch, Function
 from .._capture.objects import Path
 from .._capture.snapshot import Leaf
 from .._capture.state import State
+from .._checkpoint.checkpoint import POSITION, Header, Position
+from .._checkpoint.keep import Keeping
 from .._format.contract import EVERY_RANK
 from .._format.precision import Precision
-from .checkpoint import POSITION, Header, Position
 from .data_parallel import Groups
-from .evaluation import enter_evaluation, leave_evaluation
 from .job_files import TrainingJob
-from .keep import Keeping
 from .loaders import accelerated
 from .results import Returned
 from .steps import Steps
@@ -232,13 +232,13 @@ class Schedule:
         if loop.validation is None and loop.after_epoch is None and type(loader) in (list, tuple, DataLoader):
             yield from accelerated(loader)
             return
-        self.steps.doubt()
+        self.steps.traces.doubt()
         length = _length_of(loader)
         for number, batch in enumerate(accelerated(loader), 1):
             yield batch
             if number == length:  # A loader may prepare the next epoch after its last batch.
-                self.steps.audit()
-        self.steps.audit()
+                self.steps.traces.audit()
+        self.steps.traces.audit()
 
     def _training_items(self, taken: int) -> Iterator[_Item]:
         """Yields one epoch. With several devices, each takes consecutive batches, and an update follows the last."""
@@ -296,11 +296,11 @@ class Schedule:
         return {}
 
     def _warn_if_idle(self) -> None:
-        hosts = self.steps.hosts
-        names = hosts.never_updated()
+        optimizers = self.steps.optimizers
+        names = optimizers.never_updated()
         if names:
             warn(f"these parameters get no gradient in any step, so they will not be trained: {listed(names, 5)}")
-        if self._header.first_stream and not hosts.has_trained:
+        if self._header.first_stream and not optimizers.has_trained:
             warn("the learning rate is 0 in every step, as at the end of the earlier run's schedule; set up a new one")
 
 

@@ -16,9 +16,10 @@ from .._base.progress import progress_bar
 from .._base.tree import Array, to_numpy
 from .._capture.function import Batch
 from .._capture.fused_optimizers import ROW_LENGTH
-from .._capture.journal import JOURNAL, JOURNAL_LABEL, hash_of
 from .._capture.scalars import LARGEST_EXACT_INTEGER, Slots, digest
 from .._capture.state import Variable
+from .._checkpoint.checkpoint import StateFile
+from .._checkpoint.journal import JOURNAL, JOURNAL_LABEL, hash_of
 from .._compile.program import (
     HOST_VALUES,
     HYPERPARAMETERS,
@@ -40,7 +41,6 @@ from .._format.precision import Precision
 from .._format.table import SampleTable
 from .._format.tensors import output_names
 from .._lower.encode import Encoded
-from .checkpoint import StateFile
 from .steps import Steps
 from .uses import Use, Uses
 from .variants import Step, Variant
@@ -173,7 +173,7 @@ class TrainingJob:
         self.inputs[DIVISION_FILE].write_text(json.dumps(division))
 
     def _joined_uses(self) -> tuple[dict[Use, Use], dict[tuple[Variant, Point], GraphModule]]:
-        """Moves the steps that were recorded before their family was known into its variant, which saves their graphs.
+        """Moves the steps that were recorded before their pattern was known into its variant, which saves their graphs.
 
         It also returns the graphs that have been lowered already.
         """

@@ -8,15 +8,16 @@ import torch
 
 from .._base.collector import collecting_rarely
 from .._base.errors import InvalidInput, listed, warn
-from .._capture.journal import JOURNAL, changed_names, is_plain_value
 from .._capture.objects import Path
+from .._capture.side_effects import changed_names, is_plain_value
 from .._capture.snapshot import Leaf, Snapshot
 from .._capture.state import State, Variable
+from .._checkpoint import edits, origins
+from .._checkpoint.checkpoint import TRACE_FORMAT, Checkpoint, Header, Place, Span, StateFile, count_lines, kept_after
+from .._checkpoint.generators import TORCH, Generators, checksum_of
+from .._checkpoint.journal import JOURNAL
 from .._format.kept import Plan, decide
-from . import edits, origins
-from .checkpoint import Checkpoint, Header, Place, Span, StateFile, count_lines, kept_after
 from .epochs import Loop, OtherData, Schedule
-from .generators import TORCH, Generators, checksum_of
 from .job_files import TrainingJob
 from .resume import Elements, Start
 
@@ -101,8 +102,8 @@ class Preparation:
         state.changing.update(
             v.name for v in state.variables.values() if start.is_stand_in(v)
         )  # Python cannot read it.
-        self.first_settings = steps.hosts.settings
-        header.hosts, header.settings = steps.hosts.descriptions(), list(steps.hosts.numbers().items())
+        self.first_settings = steps.optimizers.settings
+        header.hosts, header.settings = steps.optimizers.descriptions(), list(steps.optimizers.numbers().items())
         header.inherited = steps.journal.initial_leaves(start.inherited)
         if checkpoint is None:
             _warn_of_lost_moments(objects)
@@ -142,7 +143,7 @@ class Preparation:
             self._compare(checkpoint, trained)
         if schedule.trained != trained:
             raise InvalidInput(f"the run has trained {trained:,} batches, but this call has fewer; {_TRAIN_ON}")
-        schedule.steps.audit()
+        schedule.steps.traces.audit()
 
         own = {name for name, path in checkpoint.header.originals.items() if path in start.edited}
         names = [name for name in checkpoint.tensors if name != JOURNAL]
@@ -164,7 +165,7 @@ class Preparation:
         values = {path: leaf for path, leaf in checkpoint.leaves.items() if is_plain_value(leaf) and path in latest}
         others = {path: latest[path] for path, leaf in values.items() if not edits.are_equal(leaf, latest[path])}
         names = changed_names({}, others)
-        if reached.traces != checkpoint.position.traces:
+        if checkpoint.header.trace_format == TRACE_FORMAT and reached.traces != checkpoint.position.traces:
             names.append("the step's operators or their numbers")
         if names:
             warn(f"at step {trained:,}, this call differs from the run in {listed(names)}; the call's values apply")
@@ -246,6 +247,7 @@ class Preparation:
             spans=list(self.spans),
             tensors=list(schedule.returned.tensors.items()),
             is_last=schedule.is_finished,
+            trace_format=TRACE_FORMAT,
             first_batch=schedule.first_batch,
             generators=self._used_generators(header),
             types={name: str(v.dtype) for name, v in changed.items() if v.paths[0] in self._start.inherited},

@@ -10,15 +10,14 @@ from typing import Any
 import torch
 
 from .._base.errors import InvalidInput, NotFound, warn
-from .._capture.operands import as_metric
 from .._capture.placeholder import refuse
+from .._checkpoint.checkpoint import Checkpoint
+from .._checkpoint.download import download
 from .._client.jobs import Job
 from .._compile.replay import WHOLE
 from .._format.contract import TENSORS_FILE
 from .._format.metrics import VALIDATION_PREFIX, parse_line
 from .._format.tensors import SampleTensor, read_tensors
-from .checkpoint import Checkpoint
-from .download import download
 
 
 class Returned:
@@ -40,7 +39,7 @@ class Returned:
                 raise InvalidInput(f"the name of a metric must be one line of text, not {key!r}")
             name = key if key.startswith(prefix) else prefix + key
             if isinstance(value, numbers.Real):
-                value = as_metric(value)
+                value = torch.full((), float(value))
             if not isinstance(value, torch.Tensor):
                 refuse(f"a step must return a number or a dict of numbers, but {key} has type {type(value).__name__}")
             if value.numel() == 1 and name not in self.tensors:

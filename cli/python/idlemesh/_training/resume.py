@@ -15,16 +15,16 @@ import numpy as np
 import torch
 
 from .._base.errors import InvalidInput, listed, warn
-from .._capture.journal import is_plain_value
 from .._capture.objects import Finder, Path, is_below, members, name_of, set_members
+from .._capture.side_effects import is_plain_value
 from .._capture.snapshot import Leaf, Snapshot
 from .._capture.state import Variable
-from . import edits, origins
-from .checkpoint import SMALL_BYTES, Checkpoint, Header, StateFile
+from .._checkpoint import edits, origins
+from .._checkpoint.checkpoint import SMALL_BYTES, Checkpoint, Header, StateFile
+from .._checkpoint.generators import Generators, checksum_of
+from .._checkpoint.load import Loader
+from .._checkpoint.origins import Origin, Source
 from .epochs import Loop
-from .generators import Generators, checksum_of
-from .load import Loader
-from .origins import Origin, Source
 
 Elements = StateFile | torch.Tensor
 
@@ -57,7 +57,7 @@ class Start:
             raise InvalidInput("the run has ended within a validation; call its load, and leave out resume")
         run, finder = Origin.of(checkpoint), Finder(self._loop.roots)
         current = edits.current_leaves(run.leaves, finder)
-        spared = edits.foreign_hosts(run.header, finder) | edits.own_schedules(run.header, finder)
+        spared = edits.foreign_optimizers(run.header, finder) | edits.own_schedules(run.header, finder)
         changed = edits.edited_values(run, self._loaded, current)
         values = [path for path in changed if not edits.are_equal(current[path], run.leaves[path])]
         self.edited = edits.edited_tensors(run, self._loaded, finder)
@@ -82,7 +82,7 @@ class Start:
         originals = set(run.header.originals.values())
         structural = [path for path, leaf in late.items() if not is_plain_value(leaf)]
         structural += [path for path in self.edited if path not in originals]
-        structural += edits.foreign_hosts(run.header, finder)
+        structural += edits.foreign_optimizers(run.header, finder)
         if structural:
             raise InvalidInput(
                 f"the run cannot be finished with another {name_of(structural[0])}; "
@@ -106,7 +106,11 @@ class Start:
     def _apply(
         self, checkpoint: Checkpoint, leaves: Mapping[Path, Leaf], own: Mapping[Path, Leaf], spared: Collection[Path]
     ) -> None:
-        """Gives the objects the leaves, apart from the user's own. A dict that has gained a key still gets the rest."""
+        """Writes a checkpoint's Python values, the leaves, to the user's objects.
+
+        The paths in own keep the values that the user has set since the run, and so does everything below a spared
+        path. A dict to which the user has added a key still gets its other items.
+        """
 
         def stand_in(name: str) -> torch.Tensor:
             shape = checkpoint.shape_of(name)

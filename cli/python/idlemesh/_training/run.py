@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._base.errors import Error, InvalidInput, JobFailed, NotFound, StillRunning
 from .._base.versions import check_torch
+from .._checkpoint.keep import checkpoint_name
 from .._client import meshctl
 from .._client.jobs import Job, JobStatus, PathLike, Quote
 from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of, status_of_run
 from .._format.metrics import VALIDATION_PREFIX, by_name, steps_of
 from .._format.tensors import SampleTensor
-from .keep import checkpoint_name
 
 if TYPE_CHECKING:
     import torch
 
-    from .checkpoint import Checkpoint
+    from .._checkpoint.checkpoint import Checkpoint
     from .stream import Stream
 
 StateArgument = list[Any] | tuple[Any, ...] | dict[str, Any]
@@ -312,7 +312,7 @@ class Run(Job):
 
     def checkpoints(self) -> list[KeptCheckpoint]:
         """Lists the checkpoints that the run has kept so far, the earliest first."""
-        from .checkpoint import count_lines
+        from .._checkpoint.checkpoint import count_lines
 
         status = self._job_status()
         try:
@@ -339,7 +339,7 @@ class Run(Job):
         Raises:
             NotFound: There is no such checkpoint yet.
         """
-        from .checkpoint_file import write
+        from .._checkpoint.archive import write
 
         file = Path(path).expanduser()
         write(self._checkpoint(checkpoint, None, is_whole=True), file)
@@ -351,11 +351,11 @@ class Run(Job):
     def _checkpoint(self, which: Which, status: JobStatus | None, is_whole: bool) -> "Checkpoint":
         """Gets a checkpoint. The status of the newest job saves a query."""
         check_torch()
-        from . import checkpoint_file
-        from .download import kept_checkpoint, latest_checkpoint
+        from .._checkpoint import archive
+        from .._checkpoint.download import kept_checkpoint, latest_checkpoint
 
         if self._file is not None and which is None:
-            return checkpoint_file.read(self._file)
+            return archive.read(self._file)
         status = status or self._job_status()
         if isinstance(which, KeptCheckpoint) and which.run != self.id:
             raise InvalidInput(f"the checkpoint {which.name!r} belongs to {which.run}, and not to {self.id}")
@@ -369,7 +369,7 @@ class Run(Job):
 
     def _load(self, which: Which, status: JobStatus | None) -> None:
         check_torch()
-        from . import legacy
+        from .._checkpoint import legacy
 
         if status is not None and which is None and legacy.is_without_journal(status):
             job = status["job"]
@@ -388,7 +388,7 @@ class Run(Job):
             meshctl.run("job", "erase", "--", job)
 
     def _load_checkpoint(self, checkpoint: "Checkpoint") -> None:
-        from .load import load_state
+        from .._checkpoint.load import load_state
         from .results import tensors_of
 
         tensors = tensors_of(checkpoint, self._tensors_by_job)

@@ -43,9 +43,14 @@ REQUESTED = Cause("of trace_every_step=True")
 DRAWS = "the step draws a random number in Python; draw it in the loader, and pass it in the batch"
 
 
-def exact_value(location: Location) -> Cause:
-    text = "the step reads the clock, or needs the exact value of a changing number or text, as for a message"
-    return Cause(text + "; move that into the loader, or return a metric", location, patience=6)
+def failed_guard(name: str) -> Cause:
+    return Cause(f"{name} keeps changing; pass only tensors and a few distinct values to the step", patience=6)
+
+
+def read_by_scheduler(names: list[str]) -> Cause | None:
+    if not names:
+        return None
+    return Cause(f"the step changes {names[0]}, which a scheduler or an optimizer can read; use its own count of steps")
 
 
 def read_of_batch(recording: Recording) -> Cause:
@@ -65,7 +70,8 @@ def change_of(state: State, path: Path) -> Cause:
         first = read()
         return lambda: read() != first
 
-    return Cause(f"{name_of(path)} keeps changing; keep only numbers there, or return a metric", (), detector, 6)
+    advice = "keep it in a tensor, or where only the loader can reach it"
+    return Cause(f"{name_of(path)} keeps changing; {advice}", (), detector, 6)
 
 
 class Slowness:

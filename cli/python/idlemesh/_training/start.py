@@ -10,10 +10,10 @@ import torch
 
 from .._base.errors import NotFound, warn
 from .._capture.objects import Finder
+from .._checkpoint import origins
+from .._checkpoint.checkpoint import Checkpoint, count_lines
 from .._client.jobs import Job, JobStatus, jobs
 from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of
-from . import origins
-from .checkpoint import Checkpoint, count_lines
 from .epochs import Loop, OtherData
 from .preparation import NothingLeft, Preparation
 from .run import Run, resumed_run
@@ -59,7 +59,7 @@ def start_prepared(ready: Prepared, run: Run, configuration: Mapping[str, Any]) 
     run._has_parts, run._first_lines = False, preparation.lines
     # train advances its scheduler at once, and wait sets it back if the run fails.
     if loop.is_train and loop.resume is None:
-        preparation.schedule.steps.hosts.settings.restore()
+        preparation.schedule.steps.optimizers.settings.restore()
         run._restore_schedule = preparation.first_settings.restore
     return run
 

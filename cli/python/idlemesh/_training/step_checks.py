@@ -4,8 +4,7 @@ from collections import Counter
 from typing import Any
 
 from .._base.errors import Unsupported, warn
-from .._capture.journal import difference
-from .._capture.objects import Path, find, name_of
+from .._capture.objects import Path, name_of
 from .._capture.recorder import Recorder
 from .._capture.recording import Recording
 from .._capture.state import State, View
@@ -17,8 +16,8 @@ _MAX_GROWTH = 3  # steps in which a list may gain a tensor
 class StepChecks:
     """Checks each recorded step of a run against the earlier ones."""
 
-    def __init__(self, state: State, *, reuses: bool, is_train: bool) -> None:
-        self._state, self._reuses, self._is_train = state, reuses, is_train
+    def __init__(self, state: State, *, is_train: bool) -> None:
+        self._state, self._is_train = state, is_train
         self.discarded: set[str] = set()
         """The gradients that a training step has started with, and has cleared or replaced."""
         self._first_draws: dict[Phase, int] = {}
@@ -32,21 +31,6 @@ class StepChecks:
             return
         after = self._state.view.tensors
         self.discarded.update(name for name, tensor in before.tensors.items() if after.get(name) is not tensor)
-        if self._is_train:
-            self._ignore_logs(before)
-
-    def _ignore_logs(self, before: View) -> None:
-        """Lets train reuse traces although its loss function appends Python values to a list in every step."""
-        state, after = self._state, self._state.view
-        for path, leaf in difference(before.leaves, after.leaves).items():
-            if not _has_grown(path, before, after) or leaf[0] != "list" or leaf[1] < before.leaves[path][1]:
-                continue
-            log = find(state.roots, path)
-            is_plain = type(log) is list and not any(x.path[: len(path)] == path for x in after.snapshot.tensors)
-            if is_plain and self._reuses and len(log) > _MAX_GROWTH:
-                warn(f"{name_of(path)} grows in every step, but train skips most of them; idlemesh.loop carries it")
-                state.ignored[id(log)] = log
-                state.refresh()
 
     def _check_growth(self, before: View) -> None:
         """Refuses a list that collects a tensor from every step, because each step would need a graph of its own."""

@@ -16,12 +16,12 @@ from dataclasses import replace
 from typing import Any
 
 from .._base.errors import Error, JobFailed, TimedOut
+from .._checkpoint.checkpoint import count_lines
+from .._checkpoint.download import state_files
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus, Quote
 from .._client.parts import PART_LABEL, RUN_LABEL, Part, has_finished, part_of
 from .._format.tensors import SampleTensor
-from .checkpoint import count_lines
-from .download import state_files
 from .epochs import Schedule
 from .job_files import TrainingJob
 from .preparation import Preparation
@@ -166,7 +166,7 @@ class Stream:
 
             self.preparation.fill(self._job, lambda: is_full() or time.monotonic() >= deadline)
             if schedule.is_finished or is_full():
-                schedule.steps.audit()
+                schedule.steps.traces.audit()
                 self.preparation.complete(self._job)
                 self._is_ready = True
         return self._job

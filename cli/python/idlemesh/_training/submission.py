@@ -51,7 +51,7 @@ def written(preparation: Preparation, limits: Quote) -> Iterator[Prepared]:
                 preparation.complete(job)
                 preparation.save(job)
             quoting = background.submit(quote_job, preparation.loop, job)
-            preparation.schedule.steps.audit()
+            preparation.schedule.steps.traces.audit()
         quoted = replace(quoting.result(), timeout=limits.timeout)
         warn_of_quote(quoted, preparation.schedule.trained - skipped)
         yield Prepared(preparation, job, quoted)

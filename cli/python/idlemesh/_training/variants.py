@@ -1,6 +1,7 @@
-"""The graphs of a run, and the steps that use them."""
+"""The variants of a run, which are the graphs of its model, and the steps that use them."""
 
 import functools
+from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
@@ -9,9 +10,11 @@ import torch
 from .._base.tree import Array
 from .._capture.recording import Recording
 from .._capture.scalars import HostValues, StepValues
-from .._compile.split import Split
-from .._dynamic_shapes.families import Pattern
+from .._capture.state import State
+from .._compile.program import require_room
+from .._compile.split import Split, split_step
 from .._dynamic_shapes.formulas import Point
+from .._dynamic_shapes.recordings import Example, Pattern, Patterns, Sizes, Specialization
 
 Phase = Literal["train", "update", "validation", "epoch"]
 
@@ -55,3 +58,52 @@ class Step:
     """Identifies what the user's code does in the step."""
     point: Point = ()
     """The batch's lengths, if the variant has a pattern."""
+
+
+class Variants:
+    """The variants of a run so far. A job has room for only a few hundred, so steps share one wherever they can."""
+
+    def __init__(self, state: State, divides: bool) -> None:
+        """With divides, each training step is split among data-parallel devices."""
+        self._state = state
+        self._divides = divides
+        self._variants: dict[Hashable, Variant] = {}  # by the phase, and a signature or a pattern
+        self._patterns = Patterns()
+
+    def __iter__(self) -> Iterator[Variant]:
+        return iter(self._variants.values())
+
+    def of(
+        self,
+        phase: Phase,
+        recording: Recording,
+        optimizer_calls: set[int],
+        sizes: Sizes,
+        specialization: Specialization | None,
+    ) -> tuple[Variant, Point]:
+        """Returns the variant that computes a recording, with the lengths at which it does."""
+        if specialization is not None:
+            return self._add(phase, recording, optimizer_calls, specialization.dynamic.pattern), specialization.point
+        variant = self._variants.get((phase, recording.signature()))
+        if variant is not None:
+            return variant, ()
+        # The constants of one variant may differ between its steps in their elements, but not in their shapes.
+        behaviour = phase, tuple(constant.shape for constant in recording.constants)
+        example = Example(sizes, recording, behaviour, frozenset())
+        pattern, point = self._patterns.find(example) or (None, ())
+        if pattern is None:
+            self._patterns.add(example)
+        return self._add(phase, recording, optimizer_calls, pattern), point
+
+    def _add(self, phase: Phase, recording: Recording, optimizer_calls: set[int], pattern: Pattern | None) -> Variant:
+        key = phase, recording.signature() if pattern is None else pattern
+        variant = self._variants.get(key)
+        if variant is not None:
+            return variant
+        if self._variants:
+            require_room(self._variants, next(reversed(self._variants.values())).recording, recording)
+        variant = Variant(len(self._variants), phase, recording, HostValues(recording), pattern=pattern)
+        if self._divides and phase == "train":
+            variant.split = split_step(recording, self._state, optimizer_calls)
+        self._variants[key] = variant
+        return variant

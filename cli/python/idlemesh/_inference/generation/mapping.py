@@ -20,7 +20,7 @@ from ..._compile.program import Program
 from ..._compile.weight_files import WeightFiles
 from ..._format.contract import DONE_OUTPUT
 from ..._format.precision import Precision
-from ..trace_cache import Recorded, TraceCache
+from ..module_traces import ModuleTraces, Recorded
 from ..traced_model import check_inference, is_full
 from ..weights import Weights
 from .comparison import Reference
@@ -55,7 +55,7 @@ class TracedGeneration:
         self._arguments, self._generator, self._compares = arguments, generator, compare
         self._state = State({"": model})
         self._tracer, self._weights = Tracer(self._state), Weights(trace_every_step)
-        self._traces = TraceCache[_Graph]("the model", self._state, trace_every_step)
+        self._traces = ModuleTraces[_Graph]("the model", self._state, trace_every_step)
         self._program = Program(directory, self._weights.variables, precision, files=WeightFiles(model.modules))
         self._graphs = StepGraphs(self._program)
         self._numbers: dict[Hashable, int] = {}
@@ -113,12 +113,11 @@ class TracedGeneration:
         self._compared_capacity = capacity
 
     def _graph(self, forward: _Forward, request: Request, data: tuple[Any, ...], *state: Decoding) -> _Graph:
-        """Returns the graph of a step whose arguments are some data and any state."""
-        batch = Batch(*flatten((*data, *state)), is_readable=not state)
+        """Returns the graph of the prefill, or of a decode step, which also gets the state of the step before."""
+        batch = Batch(*flatten((*data, *state)), is_readable=not state, is_internal=True)
         choice = tuple(x.key() for x in request.processors), request.samples, request.end_tokens, request.pad_token
-        key = repr(batch.structure), tuple((x.shape, x.dtype) for x in batch.tensors), choice
         record = functools.partial(self._record, forward, request)
-        return self._traces.get(key, batch, record, functools.partial(self._add, len(flatten(data)[0])))
+        return self._traces.get((forward, choice), batch, record, functools.partial(self._add, len(flatten(data)[0])))
 
     def _record(self, forward: _Forward, request: Request, batch: Batch) -> Recorded:
         structures = []

@@ -18,7 +18,7 @@ from ..._capture.snapshot import Snapshot
 from ..._capture.state import State
 from ..._compile.compare import Comparison
 from ..._compile.replay import NO_SLOTS, lower
-from ..trace_cache import Recorded, TraceCache
+from ..module_traces import ModuleTraces, Recorded
 from ..traced_model import call_module, check_inference
 from ..weights import Weights
 
@@ -54,7 +54,7 @@ class Component:
         self._name, self._compares = name, compare
         self._tracer = Tracer(self.state)
         self._weights = weights
-        self.traces = TraceCache[Trace](name, self.state, trace_every_step)
+        self.traces = ModuleTraces[Trace](name, self.state, trace_every_step)
         self._by_contents: dict[Hashable, Trace] = {}
         self._compared: set[int] = set()  # the IDs of modules
         self._structure = flatten(None)[1]  # of the last call's result
@@ -63,14 +63,13 @@ class Component:
         """Returns the trace for a call of the network or of a part."""
         tensors, structure = flatten(arguments)
         batch = Batch([torch.as_tensor(x) for x in tensors], structure)
-        shapes = batch.key()
-        if shapes is None:
+        if batch.kind() is None:
             refuse(f"an argument of {self._name} is neither a tensor nor a number or a text, in")
         record = functools.partial(self._record, module)
-        return self.traces.get((id(module), shapes), batch, record, functools.partial(self._trace_of, module, batch))
+        return self.traces.get(id(module), batch, record, functools.partial(self._trace_of, module, batch))
 
     def _trace_of(self, module: torch.nn.Module, batch: Batch, recorded: Recorded) -> Trace:
-        recording, structure = recorded
+        recording, structure, _ = recorded
         bound = self._weights.bind(recording, self.state.variables)
         key = id(module), Recorded(bound, structure).contents()
         if key not in self._by_contents:

@@ -16,6 +16,7 @@ from ..._capture.placeholder import Layout, Placeholder, is_stale, mark_stale, r
 from ..._capture.recorder import Recorder
 from ..._capture.recording import LIST, TENSOR, Call, schema_of, written_tensors
 from ..._capture.scalars import require_exact
+from ..._capture.signatures import Signature
 from ..._ops.aten import aten, tensors_in
 
 _MIN_REPEATED = 1 << 16  # elements
@@ -54,8 +55,8 @@ def _has_deferred(args: Sequence[Any], kwargs: dict[str, Any]) -> bool:
 class GlueRecorder(Recorder):
     """Records only the calls that depend on a placeholder. The others run, and their results become constants."""
 
-    def __init__(self, fake_mode: FakeTensorMode, inferred: dict[Hashable, Any]) -> None:
-        super().__init__(_NoVariables(), fake_mode, inferred)
+    def __init__(self, fake_mode: FakeTensorMode, signatures: dict[Hashable, Signature]) -> None:
+        super().__init__(_NoVariables(), fake_mode, signatures)
         self.draw: Draw = lambda op, args, kwargs: op(*args, **kwargs)
         # A real tensor is kept here with its number once the mesh writes to it. The key is its storage.
         self._adopted: dict[Hashable, tuple[torch.Tensor, int]] = {}

@@ -8,14 +8,15 @@ import numpy as np
 import torch
 
 from .._base.errors import InvalidInput, NotFinite, VerificationFailed, listed, warn
-from .._capture.journal import ABSENT, object_key
+from .._capture.evaluation import leave_evaluation
 from .._capture.objects import HOOK_TABLES, Finder, Path, find, is_below, kind_name, members, name_of, set_members
+from .._capture.side_effects import ABSENT
 from .._capture.snapshot import Leaf
 from .._capture.state import NUMBER
 from .._capture.stock import from_stock
 from . import edits, origins
 from .checkpoint import Checkpoint
-from .evaluation import leave_evaluation
+from .journal import object_key
 from .origins import Source
 
 NEEDS_MODEL = (
@@ -28,7 +29,7 @@ _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
 
 def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
     """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite."""
-    foreign = edits.foreign_hosts(checkpoint.header, Finder(roots))
+    foreign = edits.foreign_optimizers(checkpoint.header, Finder(roots))
     loader = Loader(roots, checkpoint, checkpoint.tensors.__getitem__, foreign)
     for (name, _), target in loader.tensors.items():
         _check_elements(name, checkpoint.tensors[name], target)

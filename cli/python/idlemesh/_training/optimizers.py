@@ -1,11 +1,14 @@
-"""The part of a step that runs on this machine: schedulers, and the scalars of optimizers.
+"""Takes the steps of schedulers, and computes the scalars of optimizers, on this machine.
 
-If a step uses these objects only by calling their step, later steps need nothing of its Python code but those calls.
-If it also reads or changes their settings, they need its tape too.
+These objects change in every step, so a guard on them would never hold. They are therefore left out of the guards, and
+a replay calls their step methods again. That is right only if the user's code does nothing else with them. A step that
+also reads or changes their *settings*, such as the learning rate, is recorded every time.
+
+SGD, Adam and AdamW are *fused*: the runner has a kernel for them, which takes a row of hyperparameters. Any other
+optimizer is *traced* like the model.
 """
 
 import functools
-import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -15,37 +18,36 @@ import numpy as np
 import torch
 
 from .._base.errors import Unsupported
-from .._base.source import Location, here
+from .._base.source import here
 from .._base.tree import Array
 from .._capture.environment import compiling
-from .._capture.fused_optimizers import ROW_LENGTH, FusedOptimizer, Share, is_fused
+from .._capture.fused_optimizers import ROW_LENGTH, Bucket, FusedOptimizer, is_fused
 from .._capture.objects import Path, is_optimizer, name_of, parameters_of
 from .._capture.placeholder import Layout, refuse
 from .._capture.recorder import Recorder, Variables
+from .._capture.side_effects import changed_names
 from .._capture.snapshot import Leaf, Snapshot, value_leaf
-from .._capture.state import LRScheduler, State, Variable
-from .._symbolic.symbols import peek
-from .._symbolic.tape import Evaluation, Mismatch
-from .optimizer_twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin, copy_settings
-from .settings import Settings, is_setting
+from .._capture.state import LRScheduler, State, Variable, View
+from .._checkpoint.edits import describe_optimizer
+from .optimizer_proxy import KERNEL_OPTIONS, Group, ProxyOptimizer, ProxyStep, can_have_proxy, copy_settings
 from .slowness import Cause
 
 _ROW = Layout((ROW_LENGTH,), (1,), 0, torch.float32)
 
 
-class HostCall(NamedTuple):
+class StepCall(NamedTuple):
     """A call of step on a scheduler or an optimizer."""
 
     path: Path
     args: Any
-    """A scheduler's arguments, a fused optimizer's shares, or which of a traced one's parameters have gradients."""
+    """A scheduler's arguments, a fused optimizer's buckets, or which of a traced one's parameters have gradients."""
 
 
 @dataclass
-class HostStep:
-    """What one step has done on the host."""
+class OptimizerEffects:
+    """What one step has done with the optimizers and the schedulers."""
 
-    calls: list[HostCall] = field(default_factory=list)
+    calls: list[StepCall] = field(default_factory=list)
     order: list[tuple[Path, Any]] = field(default_factory=list)
     """The same calls as the user's code has made them, with a scheduler's arguments."""
     optimizer_calls: set[int] = field(default_factory=set)
@@ -56,40 +58,30 @@ class HostStep:
     """The changes to the fused optimizers' state, for the journal."""
     states: dict[str, torch.Tensor] = field(default_factory=dict)
     """The new value of each of their variables, while a step is recorded."""
-    traced: list[tuple[HostCall, list[Group]]] = field(default_factory=list)
+    traced: list[tuple[StepCall, list[Group]]] = field(default_factory=list)
     """The recorded steps of traced optimizers, with the settings that they had."""
     traced_scalars: list[int] = field(default_factory=list)
     """The indices into Recording.scalars of what those have computed."""
-    twins: list[TwinStep | None] = field(default_factory=list)
-    use_of_settings: Location | None = None
-    """Where the step first reads or changes an attribute of these objects."""
+    proxies: list[ProxyStep | None] = field(default_factory=list)
     obstacle: Cause | None = None
-    """Why not even a tape can repeat what the step has done with them."""
+    """Why calling their steps again would not repeat what the step has done with them."""
 
     @property
     def is_repeatable(self) -> bool:
         return self.obstacle is None
 
-    def joined_twins(self) -> TwinStep | None:
-        """Returns the steps of all twins as one, or None if a twin could not follow."""
-        steps = [step for step in self.twins if step is not None]
-        if len(steps) < len(self.twins):
+    def joined_proxies(self) -> ProxyStep | None:
+        """Returns the steps of all proxies as one, or None if a proxy could not follow."""
+        steps = [step for step in self.proxies if step is not None]
+        if len(steps) < len(self.proxies):
             return None
-        return TwinStep(tuple(step.signature for step in steps), np.concatenate([[], *(x.scalars for x in steps)]))
+        return ProxyStep(tuple(step.signature for step in steps), np.concatenate([[], *(x.scalars for x in steps)]))
 
 
 def _only_settings(x: Any, found: dict[str, Any]) -> dict[str, Any]:
     """Keeps a snapshot of schedulers and parameter groups away from the model."""
     is_model = isinstance(x, list) and x and isinstance(x[0], torch.nn.Parameter)
     return {} if is_model or callable(x) or isinstance(x, torch.optim.Optimizer) else found
-
-
-def describe_host(host: Any) -> str:
-    """Returns a text that is equal for optimizers or schedulers that can take each other's state."""
-    if not is_optimizer(host):
-        return type(host).__name__
-    shapes = [[tuple(p.shape) for p in group["params"]] for group in host.param_groups]
-    return f"{type(host).__name__} of {sum(map(len, shapes))} tensors (shapes {zlib.crc32(repr(shapes).encode()):08x})"
 
 
 def _identities(snapshot: Snapshot) -> dict[Path, Any]:
@@ -101,13 +93,13 @@ def _identities(snapshot: Snapshot) -> dict[Path, Any]:
     return found
 
 
-class Hosts:
+class Optimizers:
     """The optimizers and the schedulers of a state."""
 
     def __init__(self, state: State, new_recorder: Callable[[Variables], Recorder]) -> None:
         snapshot = state.view.snapshot
         self._state, self._new_recorder = state, new_recorder
-        self._twins: dict[Path, Twin] = {}
+        self._proxies: dict[Path, ProxyOptimizer] = {}
         self._optimizers = {path: x for path, x in snapshot.instances(torch.optim.Optimizer) if is_optimizer(x)}
         self._fused = {path: FusedOptimizer(x) for path, x in self._optimizers.items() if is_fused(x)}
         self._schedulers = dict(snapshot.instances(LRScheduler))
@@ -118,9 +110,8 @@ class Hosts:
         self._is_probing = False
         self.has_trained = False
         """Whether an optimizer has had a learning rate other than zero."""
-        self._spies: dict[Path, type] = {}
-        self._active: tuple[Recorder, HostStep]
-        self._settings: Settings | None = None  # while a tape is written
+        self._subclasses: dict[Path, type] = {}
+        self._active: tuple[Recorder, OptimizerEffects]
         self._depth = 0  # of the calls that can be repeated
         self.settings = self._look()
         """The optimizers' parameter groups and the schedulers, as of the last refresh."""
@@ -154,7 +145,7 @@ class Hosts:
                 )
 
     def descriptions(self) -> list[tuple[Path, str]]:
-        return [(path, describe_host(host)) for path, host in (self._optimizers | self._schedulers).items()]
+        return [(path, describe_optimizer(target)) for path, target in (self._optimizers | self._schedulers).items()]
 
     def numbers(self) -> dict[Path, Leaf]:
         """Returns the numbers in the parameter groups and the schedulers, and those bound to a schedule's function."""
@@ -180,52 +171,44 @@ class Hosts:
         missed = (p for p in parameters if p.requires_grad and id(p) not in self._updated)
         return list(dict.fromkeys(self._state.name_of(p) or "?" for p in missed))
 
-    def has(self, x: Any) -> bool:
-        return any(x is host for host in (self._optimizers | self._schedulers).values())
-
-    def repeat(
-        self, calls: Sequence[HostCall], evaluation: Evaluation | None, accept: Callable[[HostStep], bool]
-    ) -> HostStep | None:
+    def repeat(self, calls: Sequence[StepCall], accept: Callable[[OptimizerEffects], bool]) -> OptimizerEffects | None:
         """Makes the calls of an earlier step again. If they no longer fit or are not accepted, it undoes them."""
-        step, rewind = HostStep(), self.rewinder()
-        try:
-            is_accepted = self._make_calls(calls, evaluation, step) and accept(step)
-        except Mismatch:
-            is_accepted = False
-        if not is_accepted:
+        step, rewind = OptimizerEffects(), self._rewinder()
+        if not self._make_calls(calls, step) or not accept(step):
             self.settings.restore()
             rewind()
             return None
-        for path in self._twins.keys() & {call.path for call in calls}:
-            step.changes |= {(*path, *inner): leaf for inner, leaf in self._twins[path].commit().items()}
+        for path in self._proxies.keys() & {call.path for call in calls}:
+            step.changes |= {(*path, *inner): leaf for inner, leaf in self._proxies[path].commit().items()}
         return step
 
-    def _make_calls(self, calls: Sequence[HostCall], evaluation: Evaluation | None, step: HostStep) -> bool:
-        for stage, (path, args) in enumerate(calls):
-            arguments = args if evaluation is None else evaluation.advance(stage)
+    def _make_calls(self, calls: Sequence[StepCall], step: OptimizerEffects) -> bool:
+        for path, args in calls:
             if path in self._schedulers:
-                self._schedulers[path].step(*arguments)
+                self._schedulers[path].step(*args)
             elif path not in self._fused:
-                step.twins.append(self._twin(path).step(self._optimizers[path].param_groups, args))
+                step.proxies.append(self._proxy(path).step(self._optimizers[path].param_groups, args))
             elif self._fused[path].fits(args):
-                step.rows += [row for share in args for row in self._advance(path, share, step)]
+                step.rows += [row for bucket in args for row in self._advance(path, bucket, step)]
             else:
                 return False
-        if evaluation is not None:
-            evaluation.advance(len(calls))
         return True
 
-    def rehearse(self, evaluation: Evaluation) -> None:
-        """Runs the stages of a tape without the optimizers, and sets the settings back. It may raise Mismatch."""
-        try:
-            for stage, path in enumerate((*evaluation.tape.outputs.steps, ())):
-                arguments = evaluation.advance(stage)
-                if path in self._schedulers:
-                    self._schedulers[path].step(*arguments)
-        finally:
-            self.settings.restore()
+    def reachable_changes(self, before: View) -> list[str]:
+        """Names the Python values that a step has changed, and that the code of these objects can read.
 
-    def rewinder(self) -> Callable[[], None]:
+        A replay calls their step methods before it applies the side effects, so they would read the old values.
+        """
+        if not changed_names(before.leaves, self._state.view.leaves):
+            return []
+        roots: dict[Path, Any] = dict(self._schedulers)
+        roots |= {(*path, ".__mro__"): type(x).__mro__ for path, x in (self._optimizers | self._schedulers).items()}
+        ignored = set(map(id, self._optimizers.values()))
+        after = Snapshot(roots, ignored=ignored).leaves
+        with before.snapshot.restored():
+            return changed_names(Snapshot(roots, ignored=ignored).leaves, after)
+
+    def _rewinder(self) -> Callable[[], None]:
         """Returns a function that gives the fused optimizers the counts of steps that they have now."""
         counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
 
@@ -240,39 +223,39 @@ class Hosts:
         """Sets the fused optimizers back afterwards. By default schedulers take no step, since none may be left."""
         journaled = set(self._journaled)
         self._is_probing = not steps_schedulers
-        rewind = self.rewinder()
+        rewind = self._rewinder()
         try:
             yield
         finally:
             self._journaled, self._is_probing = journaled, False
             rewind()
 
-    def prepare_recording(self, with_twins: bool) -> None:
-        """Brings the traced optimizers up to date, and makes new twins if step_twins will be called."""
-        for twin in self._twins.values():
-            twin.write_back()
-        self._twins = {}
-        for path in self._optimizers.keys() - self._fused.keys() if with_twins else ():
-            if can_have_twin(self._optimizers[path]):
-                self._twin(path)
+    def prepare_recording(self, with_proxies: bool) -> None:
+        """Brings the traced optimizers up to date, and makes new proxies if step_proxies will be called."""
+        for proxy in self._proxies.values():
+            proxy.write_back()
+        self._proxies = {}
+        for path in self._optimizers.keys() - self._fused.keys() if with_proxies else ():
+            if can_have_proxy(self._optimizers[path]):
+                self._proxy(path)
 
-    def step_twins(self, step: HostStep) -> None:
-        """Lets the twins take a step that was recorded."""
+    def step_proxies(self, step: OptimizerEffects) -> None:
+        """Lets the proxies take a step that was recorded."""
         for call, groups in step.traced:
-            twin = self._twins.get(call.path)
-            step.twins.append(None if twin is None else twin.step(groups, call.args))
+            proxy = self._proxies.get(call.path)
+            step.proxies.append(None if proxy is None else proxy.step(groups, call.args))
 
-    def drop_twins(self) -> None:
-        """Forgets the twins after a recorded step, which has advanced the optimizers themselves."""
-        self._twins = {}
+    def drop_proxies(self) -> None:
+        """Forgets the proxies after a recorded step, which has advanced the optimizers themselves."""
+        self._proxies = {}
 
-    def _twin(self, path: Path) -> Twin:
-        if path not in self._twins:
-            self._twins[path] = Twin(self._optimizers[path], self._new_recorder)
-        return self._twins[path]
+    def _proxy(self, path: Path) -> ProxyOptimizer:
+        if path not in self._proxies:
+            self._proxies[path] = ProxyOptimizer(self._optimizers[path], self._new_recorder)
+        return self._proxies[path]
 
     @contextmanager
-    def watching(self, recorder: Recorder, step: HostStep, settings: Settings | None) -> Iterator[None]:
+    def watching(self, recorder: Recorder, step: OptimizerEffects) -> Iterator[None]:
         """Replaces the steps of the optimizers and the schedulers, and notices every other use of them."""
         view = self._state.view
         view.on_host.update(id(found.tensor) for found in self.settings.tensors)
@@ -280,13 +263,12 @@ class Hosts:
         for key, (path, x) in self.settings.objects.items():
             if key in view.snapshot.objects and isinstance(x, (dict, list)) and x:
                 alias = name_of(view.snapshot.objects[key][0])
-                step.obstacle = Cause(f"{alias} refers to {name_of(path)}; let the step look that up each time")
-        self._active, self._settings = (recorder, step), settings
+                step.obstacle = Cause(f"{alias} refers to {name_of(path)}; keep no reference to that")
+        self._active = recorder, step
         with ExitStack() as undo:
-            undo.callback(setattr, self, "_settings", None)
-            for path, host in (self._optimizers | self._schedulers).items():
-                undo.callback(setattr, host, "__class__", type(host))
-                host.__class__ = self._spy(path, type(host))
+            for path, target in (self._optimizers | self._schedulers).items():
+                undo.callback(setattr, target, "__class__", type(target))
+                target.__class__ = self._instrumented(path, type(target))
             yield
 
     def _look(self) -> Snapshot:
@@ -299,36 +281,30 @@ class Hosts:
     def _leaves(self) -> dict[Path, Leaf]:
         return self.settings.leaves | {path: value_leaf(tensor) for path, tensor, _ in self.settings.tensors}
 
-    def _spy(self, path: Path, kind: type) -> type:
+    def _instrumented(self, path: Path, kind: type) -> type:
         """Returns a subclass that notices each use of an attribute."""
 
-        def get(host: Any, name: str) -> Any:
-            return self._attribute(host, path, name, kind.__getattribute__(host, name))  # type: ignore[call-arg]
+        def get(target: Any, name: str) -> Any:
+            return self._attribute(path, name, kind.__getattribute__(target, name))  # type: ignore[call-arg]
 
-        def set(host: Any, name: str, value: Any) -> None:
-            settings = None if self._depth or name == "__class__" else self._use_settings()
-            if settings is None:
-                kind.__setattr__(host, name, value)  # type: ignore[call-arg]
-            else:
-                settings.set(host, name, value)
+        def set(target: Any, name: str, value: Any) -> None:
+            if not self._depth and name != "__class__":
+                self._note_use(path, name)
+            kind.__setattr__(target, name, value)  # type: ignore[call-arg]
 
-        if path not in self._spies:
+        if path not in self._subclasses:
             methods = {"__getattribute__": get, "__setattr__": set, "__slots__": ()}
-            self._spies[path] = type(kind.__name__, (kind,), methods)
-        return self._spies[path]
+            self._subclasses[path] = type(kind.__name__, (kind,), methods)
+        return self._subclasses[path]
 
-    def _use_settings(self) -> Settings | None:
+    def _note_use(self, path: Path, name: str) -> None:
+        """Keeps the step from being skipped, because no guard covers an attribute that changes with every step."""
         step = self._active[1]
-        if step.use_of_settings is None:
-            step.use_of_settings = here()
-        return self._settings
+        if step.obstacle is None:
+            text = f"the step uses {name_of(path)}.{name}; leave the settings to a scheduler or to the loader"
+            step.obstacle = Cause(text, here())
 
-    def _end_stage(self, path: Path, args: tuple[Any, ...] = ()) -> None:
-        if self._settings is not None:
-            with self._inside():
-                self._settings.note_step((self._optimizers | self._schedulers)[path], args)
-
-    def _attribute(self, host: Any, path: Path, name: str, value: Any) -> Any:
+    def _attribute(self, path: Path, name: str, value: Any) -> Any:
         if self._depth or name.startswith("__") and name != "__dict__":
             return value
         if name == "zero_grad":
@@ -341,8 +317,8 @@ class Hosts:
             return functools.update_wrapper(functools.partial(self._traced_step, path, value), value)
         if name == "state" and path in self._fused:
             refuse("the step cannot use the state of SGD, Adam or AdamW, which their kernels keep on the mesh")
-        settings = self._use_settings()
-        return value if settings is None else settings.get(host, name, value)
+        self._note_use(path, name)
+        return value
 
     def _wrapped(self, original: Callable[..., Any], function: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(original)
@@ -363,11 +339,9 @@ class Hosts:
 
     def _scheduler_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         step = self._active[1]
-        if kwargs or not is_setting(args):
+        if kwargs or not all(map(_is_plain, args)):
             step.obstacle = Cause("a scheduler's step gets other arguments than numbers without keywords", here())
-        self._end_stage(path, args)
-        args = peek(args)
-        step.calls.append(HostCall(path, args if step.is_repeatable and self._settings is None else ()))
+        step.calls.append(StepCall(path, args if step.is_repeatable else ()))
         step.order.append(step.calls[-1])
         return None if self._is_probing else original(*args, **kwargs)
 
@@ -376,7 +350,6 @@ class Hosts:
         recorder, step = self._active
         first = len(recorder.recording.calls)
         step.order.append((path, first - len(step.optimizer_calls)))
-        self._end_stage(path)
         yield
         step.optimizer_calls.update(range(first, len(recorder.recording.calls)))
 
@@ -385,8 +358,8 @@ class Hosts:
         first_scalar, first_read = len(recorder.recording.scalars), len(recorder.recording.reads)
         with self._inside():
             parameters, groups = parameters_of(optimizer), optimizer.param_groups
-            call = HostCall(path, frozenset(i for i, p in enumerate(parameters) if p.grad is not None))
-            is_simple = all(x is None for x in (*args, *kwargs.values())) and can_have_twin(optimizer)
+            call = StepCall(path, frozenset(i for i, p in enumerate(parameters) if p.grad is not None))
+            is_simple = all(x is None for x in (*args, *kwargs.values())) and can_have_proxy(optimizer)
         step.calls.append(call)
         if is_simple:
             with torch._C._DisableTorchDispatch():
@@ -413,31 +386,31 @@ class Hosts:
         (recorder, step), fused = self._active, self._fused[path]
         with self._inside(), self._optimizing(path), torch.no_grad():
             plan = fused.plan()
-            step.calls.append(HostCall(path, plan))
-            for share in plan:
-                values = self._advance(path, share, step)
+            step.calls.append(StepCall(path, plan))
+            for bucket in plan:
+                values = self._advance(path, bucket, step)
                 rows = [recorder.add_input("hyperparameters", len(step.rows) + i, _ROW) for i in range(len(values))]
                 step.rows += values
-                for index in share.parameters:
-                    self._update(path, index, share, rows)
+                for index in bucket.parameters:
+                    self._update(path, index, bucket, rows)
         return loss
 
-    def _advance(self, path: Path, share: Share, step: HostStep) -> list[Array]:
+    def _advance(self, path: Path, bucket: Bucket, step: OptimizerEffects) -> list[Array]:
         fused = self._fused[path]
-        rows = fused.advance(share)
+        rows = fused.advance(bucket)
         fused.optimizer._opt_called = True  # type: ignore[attr-defined]  # Schedulers warn unless this is set.
         if fused.is_adam:
-            count = _count_leaf(int(fused.counts[share.parameters[0]]))
-            step.changes.update(dict.fromkeys(_count_paths(path, share.parameters), count))
+            count = _count_leaf(int(fused.counts[bucket.parameters[0]]))
+            step.changes.update(dict.fromkeys(_count_paths(path, bucket.parameters), count))
         return rows
 
-    def _update(self, path: Path, index: int, share: Share, rows: list[Any]) -> None:
+    def _update(self, path: Path, index: int, bucket: Bucket, rows: list[Any]) -> None:
         (recorder, step), fused = self._active, self._fused[path]
         parameter = fused.parameters[index]
         self._updated.add(id(parameter))
         in_place = recorder.is_unchanged(parameter, self._state.name_of(parameter))
-        if not share.method.has_state:
-            fused.update(parameter, None, rows, share.method, in_place)
+        if not bucket.method.has_state:
+            fused.update(parameter, None, rows, bucket.method, in_place)
             return
         variable = self._state_variable(path, index)
         name = variable.name
@@ -447,7 +420,7 @@ class Hosts:
         if name not in step.states:
             layout = Layout.of_shape(variable.shape, parameter.dtype)
             step.states[name] = recorder.add_input("variable", name, layout)
-        step.states[name] = fused.update(parameter, step.states[name], rows, share.method, in_place)
+        step.states[name] = fused.update(parameter, step.states[name], rows, bucket.method, in_place)
 
     def _state_variable(self, path: Path, index: int) -> Variable:
         """Returns the variable that stacks an optimizer's tensors for a parameter."""
@@ -463,6 +436,10 @@ class Hosts:
                 name, paths, shape, parameter.dtype, originals, in_optimizer=True, is_stacked=True
             )
         return state.variables[name]
+
+
+def _is_plain(argument: Any) -> bool:
+    return argument is None or isinstance(argument, (int, float, str, np.integer, np.floating))
 
 
 def _places(variable: Variable) -> dict[Path, Leaf]:

@@ -1,7 +1,9 @@
 """Finds the scalars of a traced optimizer's steps without running the model.
 
-Such a step is a fixed graph plus scalars, like the learning rate and the bias corrections, which the optimizer computes
-in Python. A twin of the optimizer computes the same ones much faster, because it has only one parameter of each kind.
+An optimizer that has no kernel, such as RAdam, is recorded like the model. Its step is a fixed graph plus scalars, like
+the learning rate and the bias corrections, which it computes in Python and which differ in every step. Without help, no
+step with such an optimizer could reuse a trace. A *proxy* is a copy of the optimizer with only one parameter of each
+kind. Recording its step gives the same scalars much sooner.
 """
 
 from collections import defaultdict
@@ -23,7 +25,7 @@ Group = dict[str, Any]
 KERNEL_OPTIONS = ("fused", "capturable")  # These select kernels of CUDA, or its capture of graphs.
 
 
-def can_have_twin(optimizer: torch.optim.Optimizer) -> bool:
+def can_have_proxy(optimizer: torch.optim.Optimizer) -> bool:
     """Reports whether everything that an optimizer computes from is in its groups and in flat dicts of state."""
     own = {name: x for name, x in vars(optimizer).items() if name not in ("param_groups", "state", "defaults")}
     has_own_step = "step" in own and not hasattr(own.pop("step"), "_wrapped_by_lr_sched")
@@ -53,7 +55,7 @@ def _leaf(counter: Any) -> Leaf:
 
 
 class _OwnTensors:
-    """Tells a recorder about the tensors of a twin."""
+    """Tells a recorder about the tensors of a proxy."""
 
     def name_of(self, tensor: torch.Tensor) -> str | None:
         return str(id(tensor)) if _is_on_device(tensor) else None
@@ -65,15 +67,18 @@ class _OwnTensors:
         return True
 
 
-class TwinStep(NamedTuple):
-    """What the twins have done in one step."""
+class ProxyStep(NamedTuple):
+    """What the proxies have done in one step."""
 
     signature: Hashable
     scalars: Array
 
 
-class Twin:
-    """Parameters are of one kind if they have the same group, shape and attributes, and equal counters."""
+class ProxyOptimizer:
+    """A copy of an optimizer with one placeholder for each kind of parameter.
+
+    Parameters are of one kind if they have the same group, shape and attributes, and equal counters.
+    """
 
     def __init__(self, optimizer: torch.optim.Optimizer, new_recorder: Callable[[Variables], Recorder]) -> None:
         self._original, self._new_recorder = optimizer, new_recorder
@@ -86,23 +91,23 @@ class Twin:
             marks = tuple((name, x if type(x) in PRIMITIVES else id(x)) for name, x in vars(parameter).items())
             kinds[number, parameter.shape, parameter.dtype, parameter.requires_grad, marks, described].append(index)
 
-        self._twin = object.__new__(type(optimizer))
-        vars(self._twin).update(vars(optimizer), state=defaultdict(dict))
+        self._proxy = object.__new__(type(optimizer))
+        vars(self._proxy).update(vars(optimizer), state=defaultdict(dict))
         self._kinds: list[tuple[tuple[int, ...], int, Placeholder]] = []  # the members, the group and the stand-in
         for members in kinds.values():
             parameter = self._parameters[members[0]]
             stand_in = _like(parameter).requires_grad_(parameter.requires_grad)
             vars(stand_in).update(vars(parameter))
             state = optimizer.state.get(parameter, {})
-            self._twin.state[stand_in] = {key: _like(x) for key, x in state.items() if _is_on_device(x)}
-            self._twin.state[stand_in] |= _counters(state)
+            self._proxy.state[stand_in] = {key: _like(x) for key, x in state.items() if _is_on_device(x)}
+            self._proxy.state[stand_in] |= _counters(state)
             self._kinds.append((tuple(members), numbers[members[0]], stand_in))
         self._committed: dict[tuple[int, ...], dict[str, Any]] = {}  # the counters of each kind
 
-    def step(self, groups: Sequence[Group], with_gradient: frozenset[int]) -> TwinStep | None:
+    def step(self, groups: Sequence[Group], with_gradient: frozenset[int]) -> ProxyStep | None:
         """Takes a step with the given settings, and changes them as the optimizer would.
 
-        It returns None if only some parameters of a kind have a gradient, or if the twin cannot take the step.
+        It returns None if only some parameters of a kind have a gradient, or if the proxy cannot take the step.
         """
         own = [copy_settings(group) for group in groups]
         for group in own:
@@ -112,23 +117,23 @@ class Twin:
                 return None
             stand_in.grad = _like(stand_in) if members[0] in with_gradient else None
             own[number]["params"].append(stand_in)
-        self._twin.param_groups = own
+        self._proxy.param_groups = own
 
         recorder = self._new_recorder(_OwnTensors())
         try:
             with WhileRecording(recorder), recorder:
-                type(self._twin).step(self._twin)  # type: ignore[call-overload, unused-ignore]
+                type(self._proxy).step(self._proxy)  # type: ignore[call-overload, unused-ignore]
         except Exception:  # noqa: BLE001  # The optimizer itself takes the step, and raises any error of its own.
             return None
         for group, changed in zip(groups, own):
             group.update((key, x) for key, x in changed.items() if key not in ("params", *KERNEL_OPTIONS))
         recording = recorder.finish()
         constants = tuple(value_leaf(constant) for constant in recording.constants)
-        return TwinStep((tuple(recording.calls), constants), np.array(recording.scalars, np.float64))
+        return ProxyStep((tuple(recording.calls), constants), np.array(recording.scalars, np.float64))
 
     def commit(self) -> dict[tuple[str, str], Leaf]:
         """Accepts the steps so far, and returns the counters of all parameters by their paths in the optimizer."""
-        self._committed = {members: _counters(self._twin.state[stand_in]) for members, _, stand_in in self._kinds}
+        self._committed = {members: _counters(self._proxy.state[stand_in]) for members, _, stand_in in self._kinds}
         leaves = {}
         for members, counters in self._committed.items():
             for key, counter in counters.items():
@@ -147,35 +152,39 @@ def _like(tensor: torch.Tensor) -> Any:
 
 
 @dataclass(frozen=True)
-class Forecast:
-    """Says which scalar of the twins each scalar of the traced optimizers equals.
+class ScalarMapping:
+    """Says which scalar of the proxies each scalar of the traced optimizers equals.
 
-    It pairs them by their values in one step. Several of the twins' may be equal there by chance, so it holds only for
-    the steps in which those are all still equal.
+    It pairs them by their values in one step. Several of the proxies' may be equal there by chance, so it holds only
+    for the steps in which those are all still equal.
     """
 
     signature: Hashable
     first_equal: Array
-    """For each scalar of the twins, the index of the first one with the same value."""
+    """For each scalar of the proxies, the index of the first one with the same value."""
     targets: Array
     """Indices into Recording.scalars."""
     sources: Array
-    """For each target, an index into the scalars of the twins."""
+    """For each target, an index into the scalars of the proxies."""
 
     @staticmethod
-    def of(twins: TwinStep, scalars: Sequence[float], targets: Sequence[int]) -> "Forecast | None":
-        """Returns None if the optimizers have a scalar that the twins lack."""
+    def of(proxies: ProxyStep, scalars: Sequence[float], targets: Sequence[int]) -> "ScalarMapping | None":
+        """Returns None if the optimizers have a scalar that the proxies lack."""
         first: dict[float, int] = {}
-        first_equal = [first.setdefault(value, i) for i, value in enumerate(twins.scalars.tolist())]
+        first_equal = [first.setdefault(value, i) for i, value in enumerate(proxies.scalars.tolist())]
         if not all(scalars[target] in first for target in targets):
             return None
         sources = [first[scalars[target]] for target in targets]
-        return Forecast(twins.signature, np.array(first_equal, int), np.array(targets, int), np.array(sources, int))
+        return ScalarMapping(
+            proxies.signature, np.array(first_equal, int), np.array(targets, int), np.array(sources, int)
+        )
 
-    def predict(self, twins: TwinStep, earlier: Array) -> Array | None:
-        """Returns the scalars of a step from those of an earlier one, or None if the twins have gone another way."""
-        if twins.signature != self.signature or not np.array_equal(twins.scalars[self.first_equal], twins.scalars):
+    def predict(self, proxies: ProxyStep, earlier: Array) -> Array | None:
+        """Returns the scalars of a step from those of an earlier one, or None if the proxies have gone another way."""
+        if proxies.signature != self.signature or not np.array_equal(
+            proxies.scalars[self.first_equal], proxies.scalars
+        ):
             return None
         scalars = np.array(earlier, np.float64)
-        scalars[self.targets] = twins.scalars[self.sources]
+        scalars[self.targets] = proxies.scalars[self.sources]
         return scalars

@@ -11,13 +11,13 @@ import numpy as np
 import torch
 
 from .._base.errors import InvalidInput, NotFound
-from .._capture.journal import JOURNAL, JOURNAL_LABEL
 from .._client import meshctl
 from .._client.jobs import Job, JobStatus
 from .._client.parts import RESUMES_LABEL, first_task, has_finished, part_of, status_of_run
 from .._format.contract import STATE_DIRECTORY
 from .._format.kept import prefix_of
 from .checkpoint import SMALL_BYTES, Checkpoint, History, StateFile
+from .journal import JOURNAL, JOURNAL_LABEL
 
 _LATEST = STATE_DIRECTORY + "/"
 

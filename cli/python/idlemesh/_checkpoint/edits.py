@@ -4,6 +4,7 @@ The comparison has three sides. A value that is as it was before the run, or as 
 checkpoint's. Any other value is the user's own, and stays.
 """
 
+import zlib
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -11,14 +12,13 @@ import torch
 
 from .._base.errors import listed, warn
 from .._base.tree import checksum
-from .._capture.journal import ABSENT, is_plain_value
 from .._capture.objects import Finder, Path, is_below, is_optimizer, name_of
+from .._capture.side_effects import ABSENT, is_plain_value
 from .._capture.snapshot import Leaf, leaf_of, value_leaf
 from .._capture.state import NUMBER
 from . import origins
 from .checkpoint import Header
 from .origins import Origin
-from .schedulers import describe_host
 
 _TENSOR = ("tensor",)
 _MISSING = object()
@@ -92,12 +92,21 @@ def edited_tensors(run: Origin, loaded: Origin | None, finder: Finder) -> list[P
     ]
 
 
-def foreign_hosts(header: Header, finder: Finder) -> set[Path]:
+def describe_optimizer(optimizer: Any) -> str:
+    """Returns a text that is equal for optimizers or schedulers that can take each other's state."""
+    if not is_optimizer(optimizer):
+        return type(optimizer).__name__
+    shapes = [[tuple(p.shape) for p in group["params"]] for group in optimizer.param_groups]
+    shapes_hash = zlib.crc32(repr(shapes).encode())
+    return f"{type(optimizer).__name__} of {sum(map(len, shapes))} tensors (shapes {shapes_hash:08x})"
+
+
+def foreign_optimizers(header: Header, finder: Finder) -> set[Path]:
     """Returns the optimizers and the schedulers that the run's state would not fit, and warns of each."""
     foreign = set()
     for path, description in header.hosts:
-        host = finder.find(path)
-        if host is not None and describe_host(host) != description:
+        optimizer = finder.find(path)
+        if optimizer is not None and describe_optimizer(optimizer) != description:
             warn(f"{name_of(path)} is not like the run's {description}, so it keeps its own state")
             foreign.add(path)
     return foreign

@@ -17,13 +17,15 @@ import numpy as np
 import torch
 
 from .._base.errors import InvalidInput, VerificationFailed
-from .._capture.journal import ABSENT, FORMAT, GZIP, hash_of
 from .._capture.objects import Path
+from .._capture.side_effects import ABSENT
 from .._capture.snapshot import Leaf
 from .._format.kept import Plan, decide
 from .._format.onnx import StoredTensor
+from .journal import FORMAT, GZIP, hash_of
 
 POSITION = "(position)"  # the root under which the journal has the fields of Position
+TRACE_FORMAT = 2
 SMALL_BYTES = 1 << 20  # A file of up to this size is downloaded when a run is resumed.
 _MAX_HEADER_BYTES = 1024
 _MAX_JOURNAL_BYTES = 2 << 30
@@ -97,6 +99,8 @@ class Header:
     """The run's earlier jobs."""
     tensors: Sequence[tuple[str, str]] = ()
     """The name and the type of each tensor that the validation returns."""
+    trace_format: int = 1
+    """The way in which Position.traces is computed. Checksums of different formats cannot be compared."""
 
     def encode(self) -> dict[str, Any]:
         return {name.replace("_", " "): value for name, value in vars(self).items()}

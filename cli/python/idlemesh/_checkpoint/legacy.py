@@ -9,11 +9,11 @@ from typing import Any
 import torch
 
 from .._base.errors import InvalidInput
-from .._capture.journal import JOURNAL_LABEL
 from .._client.jobs import JobStatus
 from .._format.contract import STATE_DIRECTORY
 from .._format.samples import load
 from .download import Outputs
+from .journal import JOURNAL_LABEL
 from .load import NEEDS_MODEL
 
 SCHEDULER_STEPS = "scheduler-steps"  # the label that says how far the run has advanced its scheduler

@@ -1,13 +1,14 @@
-"""Lets batches of many lengths, as dynamic padding gives, share one recording.
+"""Fits patterns to recordings at a few lengths, and finds the lengths for which they stand.
 
-A family is a recording whose sizes are formulas of the lengths. It covers a batch only if recordings at both longer and
-shorter lengths agree with it, and if one of those has guards that hold for the batch. PyTorch's own decisions, such as
-where a slice ends, change at most once between two lengths, and the guards stand for the decisions of Python code.
+A dynamic recording covers a batch only if recordings at both longer and shorter lengths agree with it, and if one of
+those has guards that hold for the batch. PyTorch's own decisions, such as where a slice ends, change at most once
+between two lengths, and the guards stand for the decisions of Python code.
 """
 
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, TypeVar
 
@@ -38,15 +39,13 @@ class Example:
 
     sizes: Sizes
     recording: Recording
-    outcome: Hashable
+    behaviour: Hashable
     """Everything that the step has done besides its calls. It must be the same at every length."""
     ignored_scalars: frozenset[int]
     """The indices of the scalars that depend on the step and not on the batch."""
-    parameters: tuple[int, ...] = ()
-    """Further integers that may depend on the lengths, such as what the step adds to a count of tokens."""
 
     def kind(self) -> Hashable:
-        return self.outcome, tuple(call.op for call in self.recording.calls)
+        return self.behaviour, tuple(call.op for call in self.recording.calls)
 
     def scalars(self) -> list[float]:
         return [0 if i in self.ignored_scalars else scalar for i, scalar in enumerate(self.recording.scalars)]
@@ -109,28 +108,63 @@ class Pattern:
         return replace(recording, inputs=list(inputs), calls=list(calls), layouts=list(instance(self.layouts, point)))
 
 
+def _fit_pattern(examples: Sequence[Example]) -> tuple[Pattern, Fit, dict[Point, Example]]:
+    """Returns the pattern of the first examples that suffice, with its fit and the examples by their lengths."""
+    axes = Axes.of([example.sizes for example in examples])
+    points = ((axes.point_of(example.sizes), example) for example in examples)
+    by_point = {point: example for point, example in points if point is not None}
+    if not 0 < axes.count <= _MAX_LENGTHS:
+        raise NoFit
+    fit = Fit(full_basis(axes.count), by_point)
+    recordings = [by_point[point].recording for point in fit.points]
+    signature = fit.template([recording.signature() for recording in recordings])
+    layouts = fit.template([tuple(recording.layouts) for recording in recordings])
+    return Pattern(axes, signature, layouts), fit, by_point
+
+
+class Patterns:
+    """Lets steps of many lengths share a graph although each is recorded, as steps with a counter are.
+
+    It needs no guards, because a step's own recording shows whether it follows a pattern.
+    """
+
+    def __init__(self) -> None:
+        self._patterns: dict[Hashable, list[Pattern]] = defaultdict(list)  # by kind, with the oldest first
+        self._examples: dict[Hashable, list[Example]] = defaultdict(list)  # by kind, with the latest first
+
+    def find(self, example: Example) -> tuple[Pattern, Point] | None:
+        """Returns the pattern that gives a recording, and its lengths. Later patterns do not change the answer."""
+        for pattern in self._patterns[example.kind()]:
+            point = pattern.axes.point_of(example.sizes)
+            if point is not None and pattern.matches(example.recording, point):
+                return pattern, point
+        return None
+
+    def add(self, example: Example) -> None:
+        """Takes note of a recording that follows no pattern, and fits one if there are enough of its kind."""
+        examples = self._examples[example.kind()]
+        if any(other.sizes == example.sizes for other in examples):
+            return
+        examples[:] = [example, *examples[: _MAX_EXAMPLES - 1]]
+        with suppress(NoFit):
+            pattern, _, _ = _fit_pattern(examples)
+            self._patterns[example.kind()].append(pattern)
+            examples.clear()
+
+
 Probe = Callable[[Batch, Callable[[Recorder], Guarding]], Example | None]
 """Records a step within a mode, and then undoes it. It returns None if the step fails."""
 
 
-class Family:
-    """The recordings of a step at the lengths where it makes the same calls."""
+class DynamicRecording:
+    """Stands for a step's recordings at all lengths where it makes the same calls."""
 
     def __init__(self, examples: Sequence[Example]) -> None:
         """Uses the first examples that suffice, or raises NoFit."""
-        axes = Axes.of([example.sizes for example in examples])
-        points = ((axes.point_of(example.sizes), example) for example in examples)
-        by_point = {point: example for point, example in points if point is not None}
-        if not 0 < axes.count <= _MAX_LENGTHS:
-            raise NoFit
-        fit = Fit(full_basis(axes.count), by_point)
-        recordings = [by_point[point].recording for point in fit.points]
-        signature = fit.template([recording.signature() for recording in recordings])
-        self.pattern = Pattern(axes, signature, fit.template([tuple(recording.layouts) for recording in recordings]))
+        self.pattern, fit, by_point = _fit_pattern(examples)
         self._scalars = items_of(fit.template([by_point[point].scalars() for point in fit.points]))
         self._formulas = [(i, x) for i, x in enumerate(self._scalars) if isinstance(x, Formula)]
-        self._parameters = fit.template([by_point[point].parameters for point in fit.points])
-        self._outcome = examples[0].outcome
+        self._behaviour = examples[0].behaviour
         self._agreeing = list(fit.points)
         self._failed: list[Point] = []
         self._guards: list[list[Guard]] = []
@@ -142,13 +176,8 @@ class Family:
             result[index] = formula.at(point)
         return result
 
-    def parameters_at(self, point: Point) -> tuple[int, ...]:
-        return tuple(instance(self._parameters, point))
-
     def predicts(self, example: Example, point: Point) -> bool:
-        if example.parameters != self.parameters_at(point):
-            return False
-        if example.outcome != self._outcome or not self.pattern.matches(example.recording, point):
+        if example.behaviour != self._behaviour or not self.pattern.matches(example.recording, point):
             return False
         scalars = [x.at(point) if isinstance(x, Formula) else x for x in self._scalars]
         return bool(np.allclose(scalars, example.scalars(), TOLERANCE, 0, equal_nan=True))
@@ -178,7 +207,7 @@ class Family:
         self._probe(point, batch, probe)
 
     def drop_guards(self) -> bool:
-        """Makes the family probe again before it covers a point, and reports whether it had guards."""
+        """Requires a new probe before any point is covered, and reports whether there were guards."""
         guards, self._guards = self._guards, []
         return bool(guards)
 
@@ -215,7 +244,7 @@ class Family:
         def guarding(recorder: Recorder) -> Guarding:
             return Guarding(point, lambda tensor: self._shape_of(recorder.find(tensor)), guards)
 
-        example = probe(stand_in(batch, self.pattern.axes.sizes_at(point)), guarding)
+        example = probe(meta_batch(batch, self.pattern.axes.sizes_at(point)), guarding)
         if example is not None and self.predicts(example, point):
             self._agreeing.append(point)
             self._guards.append(guards)
@@ -233,7 +262,7 @@ def _is_within(inner: Point, outer: Point) -> bool:
     return all(a <= b for a, b in zip(inner, outer))
 
 
-def stand_in(batch: Batch, sizes: Sizes) -> Batch:
+def meta_batch(batch: Batch, sizes: Sizes) -> Batch:
     """Returns a batch with other sizes. It has no elements, so a recording can read only its answers."""
     remaining = iter(sizes)
     tensors = []
@@ -241,65 +270,69 @@ def stand_in(batch: Batch, sizes: Sizes) -> Batch:
         shape = [max(next(remaining), 0) for _ in x.shape]
         order = range(x.dim()) if x.is_contiguous() else x.dim_order()
         tensors.append(torch.empty_permuted(shape, list(order), dtype=x.dtype, device="meta"))
-    return Batch(tensors, batch.structure, answers=batch.answers)
+    return replace(batch, tensors=tensors, is_readable=False)
 
 
-class Member(NamedTuple):
-    """A batch's place in a family."""
+class Specialization(NamedTuple):
+    """A dynamic recording at the lengths of one batch."""
 
-    family: Family
+    dynamic: DynamicRecording
     point: Point
 
 
-class Families:
-    """The families of the steps from one starting point, whose batches differ only in their sizes."""
+class DynamicRecordings:
+    """The dynamic recordings of the calls whose guards differ only in the batch's sizes."""
 
     def __init__(self) -> None:
-        self._families: list[Family] = []
-        self._members: dict[Sizes, Member | None] = {}
+        self._dynamic: list[DynamicRecording] = []
+        self._specializations: dict[Sizes, Specialization | None] = {}
         self._examples: dict[Hashable, list[Example]] = defaultdict(list)  # by kind, with the latest first
         self._failed_probes = 0
 
     def add(self, example: Example) -> None:
-        """Takes note of a step that belongs to no family. It founds one if there are enough of its kind."""
+        """Takes note of a step that no dynamic recording covers, and fits one if there are enough of its kind."""
         examples = self._examples[example.kind()]
         if any(other.sizes == example.sizes for other in examples):
             return
         examples[:] = [example, *examples[: _MAX_EXAMPLES - 1]]
         try:
-            self._families.insert(0, Family(examples))
+            self._dynamic.insert(0, DynamicRecording(examples))
         except NoFit:
             return
         examples.clear()
-        self._members = {sizes: member for sizes, member in self._members.items() if member is not None}
+        self._specializations = {
+            sizes: specialization
+            for sizes, specialization in self._specializations.items()
+            if specialization is not None
+        }
 
     def doubt(self) -> None:
-        """Takes note that the step's code may now decide otherwise. Families that have covered nothing are dropped."""
-        self._families = [family for family in self._families if family.drop_guards()]
-        self._members = {}
+        """Drops all shape guards, since the code may now decide otherwise, and the recordings that had none."""
+        self._dynamic = [dynamic for dynamic in self._dynamic if dynamic.drop_guards()]
+        self._specializations = {}
         self._failed_probes = 0
 
-    def find(self, batch: Batch, probe: Probe) -> Member | None:
-        if not self._families:
+    def find(self, batch: Batch, probe: Probe) -> Specialization | None:
+        if not self._dynamic:
             return None
         sizes = batch.sizes()
-        if sizes not in self._members:
-            self._members[sizes] = self._search(sizes, batch, probe)
-        return self._members[sizes]
+        if sizes not in self._specializations:
+            self._specializations[sizes] = self._search(sizes, batch, probe)
+        return self._specializations[sizes]
 
-    def found(self, sizes: Sizes) -> Member | None:
+    def found(self, sizes: Sizes) -> Specialization | None:
         """Is like find, but makes no probe."""
-        return self._members.get(sizes)
+        return self._specializations.get(sizes)
 
-    def _search(self, sizes: Sizes, batch: Batch, probe: Probe) -> Member | None:
-        points = ((family, family.pattern.axes.point_of(sizes)) for family in self._families)
-        candidates = [Member(family, point) for family, point in points if point is not None]
-        for member in candidates:
-            if member.family.covers(member.point):
-                return member
-        for member in candidates:
+    def _search(self, sizes: Sizes, batch: Batch, probe: Probe) -> Specialization | None:
+        points = ((dynamic, dynamic.pattern.axes.point_of(sizes)) for dynamic in self._dynamic)
+        candidates = [Specialization(dynamic, point) for dynamic, point in points if point is not None]
+        for specialization in candidates:
+            if specialization.dynamic.covers(specialization.point):
+                return specialization
+        for specialization in candidates:
             if self._failed_probes < _MAX_FAILED_PROBES:
-                self._failed_probes += member.family.extend(member.point, batch, probe)
-            if member.family.covers(member.point):
-                return member
+                self._failed_probes += specialization.dynamic.extend(specialization.point, batch, probe)
+            if specialization.dynamic.covers(specialization.point):
+                return specialization
         return None

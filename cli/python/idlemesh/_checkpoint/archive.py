@@ -15,9 +15,9 @@ from typing import Any
 import numpy as np
 
 from .._base.errors import InvalidInput, NotFound, VerificationFailed
-from .._capture.journal import JOURNAL
 from .checkpoint import Checkpoint
 from .download import Variables
+from .journal import JOURNAL
 
 _MANIFEST = "idlemesh-checkpoint.json"
 _FORMAT = 1

@@ -1,0 +1,192 @@
+"""Keeps traces under their guards, and confirms each before it is reused."""
+
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Generic, TypeVar
+
+import torch
+
+from .._capture.queries import outcome_of
+from .._capture.recording import Recording
+from .._dynamic_shapes.recordings import DynamicRecordings, Example, Probe
+from .audit import Auditor, Baseline
+from .guards import Frame, Guards, ReadGuard
+
+NEW_OUTCOME = "what Python reads of the batch"
+NEW_SIZES = "the batch's sizes"
+
+_MAX_TRACES = 2000
+_MAX_DYNAMIC_BRANCHES = 64  # Each holds whole recordings.
+_MAX_OUTCOMES = 32  # Each is tried for every batch.
+
+Graph = TypeVar("Graph")
+SideEffects = TypeVar("SideEffects")
+
+
+@dataclass(eq=False)
+class Trace(Generic[Graph, SideEffects]):
+    """What a recorded call has done. The cache does not look into the graph or the side effects."""
+
+    guards: Guards
+    graph: Graph
+    side_effects: SideEffects
+    is_pure: bool = True
+    """Whether the graph and the side effects are all that the call has done, unlike when it uses the module random."""
+
+
+@dataclass
+class _Entry(Generic[Graph, SideEffects]):
+    trace: Trace[Graph, SideEffects]
+    reads: ReadGuard
+    baseline: Baseline | None = None
+    """Is set while the trace is confirmed. It holds a snapshot, which would be too large for every trace."""
+    is_doubted: bool = False
+    """Whether other code of the user has run since the recording, which would explain a disagreement."""
+    was_impure: bool = False
+    """Whether a call has been impure or has changed a guarded value. The first call may, to set something up."""
+
+
+class TraceCache(Generic[Graph, SideEffects]):
+    """The traces of the functions that share one state. It is not safe for concurrent use.
+
+    For each call, use lookup and reusable. Then either replay that trace and call note_reuse, or record the call and
+    pass it to add. Call audit before submitting a job.
+    """
+
+    def __init__(self, auditor: Auditor, reuses: bool) -> None:
+        self.is_erratic = False
+        """Whether two recordings under the same guards have disagreed. No trace is reused from then on."""
+        self._auditor = auditor
+        self._reuses = reuses
+        self._entries: dict[Hashable, _Entry[Graph, SideEffects]] = {}  # by Guards.key
+        self._answers: dict[Hashable, dict[Hashable, Sequence[torch.Tensor]]] = {}  # by Guards.values and outcome
+        self._dynamic: dict[Hashable, DynamicRecordings] = {}  # by Guards.branch
+        self._latest: dict[Hashable, Guards] = {}  # of the last miss, by Frame.function
+
+    def lookup(self, frame: Frame, probe: Probe | None = None) -> Guards:
+        """Returns the guards of the trace that holds for a frame. If there is none, their outcome is a guess.
+
+        With a probe, a trace also serves the other lengths that its dynamic recording covers.
+        """
+        guards = Guards.of(frame)
+        if not guards.is_cacheable or not self._reuses or self.is_erratic:
+            return guards.uncacheable()
+        misses = []
+        for candidate in self._candidates(guards, frame, probe):
+            entry = self._entries.get(candidate.key)
+            if entry is not None and entry.reads.holds(frame.batch.tensors, candidate.specialization):
+                return candidate
+            misses.append(candidate if entry is None else replace(candidate, outcome=None, specialization=None))
+        return misses[0]
+
+    def get(self, guards: Guards) -> Trace[Graph, SideEffects] | None:
+        """Returns the trace under some guards, whether or not it is confirmed."""
+        entry = self._entry(guards)
+        return None if entry is None else entry.trace
+
+    def reusable(self, guards: Guards) -> Trace[Graph, SideEffects] | None:
+        """Returns the trace under some guards if it is confirmed."""
+        entry = self._entry(guards)
+        return None if entry is None or entry.baseline is None else entry.trace
+
+    def note_reuse(self, guards: Guards, position: int) -> None:
+        """Takes note that the call with a number has replayed a trace. That may start an audit."""
+        baseline = self._entries[guards.key].baseline
+        assert baseline is not None
+        self._auditor.note_reuse(baseline, position)
+
+    def guards_of(self, looked_up: Guards, recording: Recording) -> Guards:
+        """Completes the result of lookup, once the call's recording shows what Python reads of the batch."""
+        guards = replace(looked_up, outcome=outcome_of(recording))
+        dynamic = self._dynamic.get(guards.branch) if guards.is_cacheable else None
+        return replace(guards, specialization=None if dynamic is None else dynamic.found(guards.sizes))
+
+    def reason_for_miss(self, frame: Frame, guards: Guards) -> str | None:
+        """Names what is new about a recorded call, or returns None if it only confirms a trace. Call it before add."""
+        latest = self._latest.get(frame.function, guards)
+        self._latest[frame.function] = guards
+        outcomes = self._answers.get(guards.values)
+        if outcomes is None:
+            return guards.first_difference(latest)
+        if guards.outcome not in outcomes:
+            return NEW_OUTCOME
+        return NEW_SIZES if self.get(guards) is None else None
+
+    def add(
+        self,
+        trace: Trace[Graph, SideEffects],
+        recording: Recording,
+        baseline: Baseline,
+        predicts: Callable[[Trace[Graph, SideEffects]], bool | None],
+    ) -> None:
+        """Keeps a trace in place of an earlier one with its guards, and confirms it if that one has predicted it.
+
+        The function predicts gets the earlier trace, and returns None if the two cannot be compared yet.
+        """
+        guards = trace.guards
+        if not guards.is_cacheable:
+            return
+        outcomes = _put(self._answers, guards.values, self._answers.get(guards.values, {}), _MAX_TRACES)
+        _put(outcomes, guards.outcome, recording.answers, _MAX_OUTCOMES)
+        earlier = self._entries.get(guards.key)
+        entry = _put(self._entries, guards.key, _Entry(trace, ReadGuard(recording, guards.specialization)), _MAX_TRACES)
+        if earlier is None:
+            return
+        entry.was_impure = earlier.was_impure or not trace.is_pure or not baseline.guards_hold()
+        verdict = None if entry.was_impure else predicts(earlier.trace)
+        if verdict:
+            entry.baseline = baseline
+        elif verdict is not None and not earlier.is_doubted:
+            self.is_erratic = True
+            self.clear()
+
+    def add_example(self, guards: Guards, example: Example) -> None:
+        """Offers a pure call at fixed sizes to the search for dynamic recordings."""
+        if guards.is_cacheable and guards.specialization is None:
+            dynamic = self._dynamic.get(guards.branch) or DynamicRecordings()
+            _put(self._dynamic, guards.branch, dynamic, _MAX_DYNAMIC_BRANCHES).add(example)
+
+    def audit(self) -> None:
+        """Raises Unsupported unless every trace that has been reused since its last audit still holds."""
+        self._auditor.audit()
+
+    def doubt(self) -> None:
+        """Makes every trace wait for a new confirmation, because other code of the user has run."""
+        for entry in self._entries.values():
+            entry.baseline = None
+            entry.is_doubted = True
+        for dynamic in self._dynamic.values():
+            dynamic.doubt()
+
+    def clear(self) -> None:
+        """Forgets all traces. Those that have been reused are still audited."""
+        self._entries.clear()
+        self._answers.clear()
+        self._dynamic.clear()
+
+    def _entry(self, guards: Guards) -> _Entry[Graph, SideEffects] | None:
+        return self._entries.get(guards.key) if guards.is_cacheable else None
+
+    def _candidates(self, guards: Guards, frame: Frame, probe: Probe | None) -> Iterator[Guards]:
+        """Yields the guards for each outcome that Python's reads of a batch have had."""
+        for outcome, answers in (self._answers.get(guards.values) or {(): ()}).items():
+            candidate = replace(guards, outcome=outcome) if outcome else guards
+            dynamic = self._dynamic.get(candidate.branch)
+            if dynamic is None or probe is None:
+                yield candidate
+                continue
+            _put(self._dynamic, candidate.branch, dynamic, _MAX_DYNAMIC_BRANCHES)
+            specialization = dynamic.find(replace(frame.batch, answers=answers), probe)
+            yield candidate if specialization is None else replace(candidate, specialization=specialization)
+
+
+_Value = TypeVar("_Value")
+
+
+def _put(table: dict[Any, _Value], key: Hashable, value: _Value, limit: int) -> _Value:
+    """Makes an item the newest of a table, and drops the oldest if the table exceeds a limit."""
+    table.pop(key, None)
+    table[key] = value
+    if len(table) > limit:
+        del table[next(iter(table))]
+    return value

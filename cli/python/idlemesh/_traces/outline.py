@@ -1,0 +1,67 @@
+"""Condenses a recorded call, so that an audit can compare two calls and name the line where they differ."""
+
+import functools
+import zlib
+from collections.abc import Collection, Hashable, Mapping
+from typing import Any
+
+from .._base.source import Location, describe
+from .._capture.recording import Recording, arguments
+from .._capture.scalars import digest
+
+
+class Outline:
+    """A checksum of each of a call's operations, with its results and its side effects by name."""
+
+    def __init__(
+        self, recording: Recording, side_effects: Mapping[str, Any] | None = None, omitted: Collection[int] = ()
+    ) -> None:
+        """The omitted indices of Recording.calls are left out, as an optimizer's are, whose numbers always change."""
+        names = _input_names(recording)
+        computed: dict[int, int] = {}
+
+        def name(number: int) -> Hashable:
+            return names.get(number) or ("tensor", computed.setdefault(number, len(computed)))
+
+        self.calls: list[int] = []
+        """A checksum of each call, which is the same in every process."""
+        self.locations: list[Location] = []
+        for index, call in enumerate(recording.calls):
+            if index in omitted:
+                continue
+            args, kwargs = arguments(call, name, recording.scalars.__getitem__)
+            kwargs.pop("generator", None)
+            results = [name(number) for number in call.results if number is not None]
+            self.calls.append(_checksum((call.op.__name__, args, kwargs, results)))
+            self.locations.append(recording.locations[index])
+        self.others: dict[str, Any] = {f"the result {key}": name(x) for key, x in recording.results.items()}
+        self.others["what it reads of the batch"] = [name(query.number) for query in recording.queries]
+        self.others |= side_effects or {}
+
+    @functools.cached_property
+    def checksum(self) -> int:
+        return _checksum(self.calls)
+
+    def difference(self, other: "Outline") -> str | None:
+        """Describes the first difference from another outline, if there is one."""
+        if self.calls != other.calls:
+            longer = max(other, self, key=lambda outline: len(outline.calls))
+            differing = (i for i, pair in enumerate(zip(self.calls, other.calls)) if pair[0] != pair[1])
+            first = next(differing, min(len(self.calls), len(other.calls)))
+            return "its operators or their numbers" + describe(longer.locations[first])
+        keys = {**self.others, **other.others}
+        return next((key for key in keys if self.others.get(key) != other.others.get(key)), None)
+
+
+def _checksum(value: Any) -> int:
+    return zlib.crc32(repr(value).encode())
+
+
+def _input_names(recording: Recording) -> dict[int, Hashable]:
+    names: dict[int, Hashable] = {}
+    for x in recording.inputs:
+        if x.source == "constant":
+            names[x.number] = digest(recording.constants[x.key])
+        else:
+            names[x.number] = x.source, recording.scalars[x.key] if x.source == "scalar" else x.key
+    return names
