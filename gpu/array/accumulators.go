@@ -6,7 +6,7 @@ import (
 )
 
 // Sums is a list of integers to which all items of a kernel can add, as for a histogram. Integer addition has the same
-// result in any order, which that of floats has not. Like a slice, a copy refers to the same cells. They keep their
+// result in any order, unlike float addition. Like a slice, a copy refers to the same cells. The cells keep their
 // values between calls of Map, and are not safe for concurrent use outside a kernel.
 type Sums struct{ cells []int64 }
 
@@ -25,7 +25,7 @@ func NewMinima(n int) Minima { return Minima{slices.Repeat([]int64{math.MaxInt64
 // NewMaxima returns n cells that are math.MinInt64.
 func NewMaxima(n int) Maxima { return Maxima{slices.Repeat([]int64{math.MinInt64}, n)} }
 
-// Add adds to a cell, which wraps.
+// Add adds value to a cell. The sum wraps around on overflow.
 func (s Sums) Add(cell int, value int64) { s.cells[cell] += value }
 
 // Lower lowers a cell to the value, if that is less.
@@ -52,7 +52,7 @@ func (m Minima) Int64s() []int64 { return slices.Clone(m.cells) }
 // Int64s returns a copy of the cells. A kernel cannot call it.
 func (m Maxima) Int64s() []int64 { return slices.Clone(m.cells) }
 
-// These are the lists of a command's cells, in their order.
+// A kernel launch has one list of cells for each type of accumulator. These constants index those lists.
 const (
 	sumList = iota
 	minimumList
@@ -60,7 +60,7 @@ const (
 	listCount
 )
 
-// cellsOf returns the cells of an accumulator, and the list that they belong to.
+// cellsOf returns the cells of a Sums, Minima or Maxima, and the index of the launch's list that takes them.
 func cellsOf(x any) (cells []int64, list int, ok bool) {
 	switch x := x.(type) {
 	case Sums:

@@ -6,7 +6,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// binary applies f to a and x, in a common type that is at least the given one.
+// binary converts a and x to a common type, promoted to at least the type least, and applies f to them.
 func (a *Array) binary(x Operand, least DType, f func(a, b *Array) *Array) *Array {
 	return try(func() *Array { return f(a.pair(x, least)) })
 }
@@ -27,7 +27,8 @@ func combineParts(f kernel.Function, a, b *Array) *Array {
 	return &out.Array
 }
 
-// combine applies a sum, a difference or a product to two arrays of one type, given its name in both kinds of kernel.
+// combine adds, subtracts or multiplies two arrays of one type. The operation is given twice: as the built-in kernel's
+// function f for narrow types, and as the own kernel's op for wide types.
 func combine(f kernel.Function, op own.Op, a, b *Array) *Array {
 	switch {
 	case a.dtype == Int32:

@@ -17,16 +17,16 @@ type Array struct {
 	dtype DType
 	// parts has one tensor, or two of equal shape: the real and the imaginary part, or the limbs of large integers.
 	parts  []*lazy.Tensor
-	room   [2]*lazy.Tensor // saves the parts an allocation
+	room   [2]*lazy.Tensor // backs parts, which saves an allocation
 	bounds interval        // of booleans and integers
 	wide   *wide           // holds the elements instead of parts, if the type is wide
 	err    error
 
-	repeats atomic.Int32 // the result of mostRepeats, or zero
+	repeats atomic.Int32 // caches the result of mostRepeats; zero until then
 	origin  origin       // of Int32
 }
 
-// graph holds all arrays, because a task has one current device.
+// graph returns the one computation graph that all arrays share, because a task has one current device.
 var graph = sync.OnceValue(func() *lazy.Graph {
 	kernel.RequireVersion6()
 	return lazy.New(guest.Device{}, machine.Target{GPU: guest.GPUBackend() != ""})
@@ -36,7 +36,7 @@ func floats(t *lazy.Tensor) *Array { return (&Array{dtype: Float32}).addPart(t) 
 
 func booleans(t *lazy.Tensor) *Array { return (&Array{dtype: Bool, bounds: interval{0, 1}}).addPart(t) }
 
-// addPart appends a part to an array that is being built, and returns that.
+// addPart appends a part to an array that is being built, and returns the array.
 func (a *Array) addPart(t *lazy.Tensor) *Array {
 	a.room[len(a.parts)] = t
 	a.parts = a.room[:len(a.parts)+1]
@@ -46,8 +46,8 @@ func (a *Array) addPart(t *lazy.Tensor) *Array {
 // DType returns the type of the elements.
 func (a *Array) DType() DType { return a.dtype }
 
-// Shape returns the lengths of the axes. For a failed array it panics with the error, which indexing an empty result
-// would hide.
+// Shape returns the lengths of the axes. For a failed array it panics with the array's error, because an empty shape
+// would only cause an index panic that hides the cause.
 func (a *Array) Shape() []int {
 	if err := a.Err(); err != nil {
 		panic(err)
@@ -112,8 +112,8 @@ func (a *Array) axes(list []int) (resolved []int) {
 	return resolved
 }
 
-// each applies f to every part. The result keeps the type and the bounds. With integers and wide types, f must only
-// select among the elements.
+// each applies f to every part of a. The result keeps the type and the bounds, so for integers and wide types f must
+// only move or select elements, and not compute new values.
 func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 	abort.On(a.Err())
 	if a.wide != nil {
@@ -126,7 +126,8 @@ func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 	return out
 }
 
-// merge is like each for a function of the corresponding parts of several arrays, which it first gives one type.
+// merge is like each for an operation on several arrays, such as concatenation. It promotes the arrays to one type, and
+// calls f with the first parts of all of them, and then with the second parts if there are any.
 func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
 	arrays = promote(Bool, arrays...)
 	if arrays[0].wide != nil {

@@ -2,15 +2,17 @@ package array
 
 import "idlemesh/gpu/array/internal/lazy"
 
-// The kernel adds the rows for one position one after the other, which loses digits if they are many. This file gives
-// it at most maxRun of them, and then adds those partial sums as Sum does.
+// This file implements scatter-add for floats. The built-in kernel adds the rows that go to one position sequentially,
+// which loses precision if there are many. The functions here therefore give it runs of at most maxRun rows for a
+// position, and then add the partial sums as Sum does.
 
 const (
 	maxRun = 64
-	// A table of at most so many rows gets a copy for each run. That takes at most four times the values' memory.
+	// A destination with at most maxCopiedRows rows gets a separate copy for each run of values. The copies take at
+	// most four times the memory of the values.
 	maxCopiedRows = 4 * maxRun
-	// A small table gets at most tileLen values at a time. Their positions then stay in a CPU's cache, and those in all
-	// copies are exact.
+	// A small destination gets at most tileLen values at a time. Their positions then stay in a CPU's cache, and the
+	// positions in all copies together are small enough to be exact in float32.
 	tileLen = 1 << 19
 )
 
@@ -35,7 +37,9 @@ func (a *Array) addInOrder(numbers, rows *Array) *Array {
 // zeroRows returns a table of zeros for some rows.
 func zeroRows(size int, rows *Array) *Array { return Zeros(size, rows.shape()[1]).as(rows.dtype) }
 
-// sumInCopies returns the sums of the rows for each of size positions. It does not wait for the device.
+// sumInCopies returns a matrix with size rows, in which row i is the sum of the rows whose number is i. Each run of
+// maxRun rows is added into its own copy of the matrix, and the copies are then summed. It does not wait for the
+// device.
 func sumInCopies(numbers, rows *Array, size int) *Array {
 	n := numbers.Size()
 	cut := n - n%maxRun // A remainder is summed apart, because padding would copy all rows.
@@ -51,8 +55,8 @@ func sumInCopies(numbers, rows *Array, size int) *Array {
 	return zeroRows(runs*size, rows).addInOrder(positions, rows).Reshape(runs, size, -1).Sum(0)
 }
 
-// mostRepeats returns how often the commonest of some positions below size occurs. It waits for the device, but only
-// once for an array that a loop uses again and again.
+// mostRepeats returns how often the most frequent element of a occurs. The elements are positions below size. It waits
+// for the device, and caches the result, so a loop that reuses the positions waits only once.
 func (a *Array) mostRepeats(size int) int {
 	if a.repeats.Load() == 0 {
 		counts := Full(0, size, 1).addRows(a, Full(1, a.Size(), 1))
@@ -61,8 +65,8 @@ func (a *Array) mostRepeats(size int) int {
 	return int(a.repeats.Load())
 }
 
-// addSortedRows is like addFloatRows for ascending numbers, of which none occurs more than a given number of times.
-// Each round replaces the neighbours that have one number, up to maxRun at a time, by their sum.
+// addSortedRows is like addFloatRows for row numbers in ascending order, none of which occurs more than repeats times.
+// Each round replaces adjacent rows with the same number, up to maxRun at a time, by their sum.
 func (a *Array) addSortedRows(numbers, rows *Array, repeats int) *Array {
 	for ; repeats > maxRun; repeats = repeats/maxRun + 2 {
 		n := numbers.Size()

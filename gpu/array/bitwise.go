@@ -44,7 +44,7 @@ func (a *Array) requireBits() {
 	}
 }
 
-// withinBits gives the result of a bit operation its bounds and its origin, unless it is wide.
+// withinBits attaches bounds and an origin to a, the result of a bit operation. Only Int32 arrays have either.
 func (a *Array) withinBits(bounds interval, o origin) *Array {
 	if a.dtype != Int32 {
 		return a
@@ -52,7 +52,8 @@ func (a *Array) withinBits(bounds interval, o origin) *Array {
 	return a.within(bounds).from(o)
 }
 
-// bitwise applies an operation from own.And to own.ShiftRight. Booleans count as integers if logical is nil.
+// bitwise applies an operation from own.And to own.ShiftRight. Two boolean operands use logical instead, or are treated
+// as integers if logical is nil.
 func (a *Array) bitwise(op own.Op, x Operand, logical binaryFunc) *Array {
 	least := Bool
 	if logical == nil {
@@ -66,7 +67,7 @@ func (a *Array) bitwise(op own.Op, x Operand, logical binaryFunc) *Array {
 		case a.wide != nil:
 			return a.call(a.kernelFor(own.BitwiseUint32, own.BitwiseInt64, own.BitwiseUint64, nil), op, a, b)
 		}
-		host.Broadcast(a.shape(), b.shape()) // The runner would report a mismatch with the kernel's name.
+		host.Broadcast(a.shape(), b.shape()) // Check shapes here, or the error would name an internal kernel.
 		word := runKernel(own.BitwiseInt32, slices.Concat([]any{op}, a.limbArguments(), b.limbArguments())...)[0]
 		result := word.asInt32(bitwiseBounds(op, a.bounds, b.bounds))
 		result.origin = a.origin.with(b.origin)

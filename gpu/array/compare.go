@@ -21,7 +21,8 @@ func (a *Array) comparison(x Operand, f func(a, b *Array) *Array) *Array {
 				return f(left, right)
 			}
 		} else if value, whole, isNumber := realNumber(x); isNumber && !whole && a.dtype <= Int32 {
-			// Only the neighbouring integers of a number matter.
+			// An integer compares alike with every number between two consecutive integers, so their midpoint can
+			// replace x.
 			value = min(max((math.Floor(value)+math.Ceil(value))/2, -beyondInt32), beyondInt32)
 			nearest := float32(value)
 			if a.hasLimbs() || float64(nearest) != value {
@@ -33,8 +34,9 @@ func (a *Array) comparison(x Operand, f func(a, b *Array) *Array) *Array {
 	})
 }
 
-// besideFloats returns floats that compare as the integers a do with y + rest, whose nearest float32 is y. Rounding
-// keeps the order, so the rounding errors decide only where it has made both equal.
+// besideFloats prepares an exact comparison of the integers a, which float32 may not hold, with the number y + rest,
+// where y is that number rounded to float32. It returns two float arrays that compare in the same way. They are the
+// rounded values where these differ, because rounding keeps the order, and otherwise the two rounding errors.
 func (a *Array) besideFloats(y *lazy.Tensor, rest float32) (left, right *Array) {
 	x := a.rounded()
 	isTie := x.Combine(kernel.Equal, y)

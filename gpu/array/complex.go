@@ -70,7 +70,8 @@ func divComplex(a, b *Array) *Array {
 	return a.Mul(unit.Conj()).Div(unit.squaredNorm().Mul(scale))
 }
 
-// scaledDown divides a by the larger of its parts, so that their squares neither overflow nor vanish.
+// scaledDown divides the complex a by the larger of its real and imaginary magnitudes, so that squaring the parts
+// neither overflows nor underflows. It also returns the divisor.
 func (a *Array) scaledDown() (unit, scale *Array) {
 	const smallestNormal = 0x1p-126
 	scale = a.Real().Abs().Maximum(a.Imag().Abs()).Clip(smallestNormal, math.MaxFloat32)

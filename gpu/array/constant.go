@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// A knownConstant is the array of a Go number. A loop uses the same few again and again.
+// A knownConstant is a cached scalar array for a Go number, because a loop uses the same few numbers repeatedly.
 type knownConstant struct {
 	bits  uint64
 	whole bool

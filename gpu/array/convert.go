@@ -24,10 +24,10 @@ func (a *Array) Widen(t DType) *Array {
 	return a.then(func() *Array { return a.from(from32Bits).convert(t, runKernel).from(from32Bits) })
 }
 
-// as is convert with the array's own runner.
+// as converts a to the type t. It can convert to a wide type only if a is already wide.
 func (a *Array) as(t DType) *Array { return a.convert(t, a.runner()) }
 
-// runner returns nil unless a is wide.
+// runner returns the function that runs own kernels for a wide array, and nil for a narrow array.
 func (a *Array) runner() runner {
 	if a == nil || a.wide == nil {
 		return nil
@@ -75,7 +75,7 @@ func (a *Array) widen(t DType, run runner) *Array {
 	return run(own.LimbsToInt64, a.limbArguments()...)[0].as(t)
 }
 
-// limbArguments returns booleans or int32 as the two arguments that an own kernel takes for them.
+// limbArguments returns the high and the low limb of a Bool or Int32 array, as two arguments for an own kernel.
 func (a *Array) limbArguments() []any {
 	switch {
 	case a.rank() == 0 && a.bounds.low == a.bounds.high:
@@ -110,7 +110,7 @@ func (a *Array) convertWide(t DType) *Array {
 	return a.call(own.Int64ToUint32, a.withBitsAs(Int64)).as(t)
 }
 
-// asInt32 returns the bits of the Uint32 array a as int32 within some bounds.
+// asInt32 reinterprets the bits of the Uint32 array a as int32. The caller knows that the values lie within bounds.
 func (a *Array) asInt32(bounds interval) *Array {
 	if bounds.isExact() {
 		return fromWords(a.wide.words, bounds).Reshape(a.shape()...)
@@ -118,8 +118,8 @@ func (a *Array) asInt32(bounds interval) *Array {
 	return fromLimbs(a.call(own.HighLimb, a).tensor(), a.call(own.LowLimb, a).tensor(), bounds)
 }
 
-// signedBounds returns bounds for asInt32. It waits for them, because most integers are small enough to need no limbs,
-// which would slow the conversion and every later operation.
+// signedBounds measures the range of the Uint32 array a, read as int32, for asInt32. Waiting for the device pays off,
+// because most integers turn out to need no limbs, and limbs would slow the conversion and every later operation.
 func (a *Array) signedBounds() interval {
 	if a.Size() == 0 {
 		return interval{}
@@ -152,7 +152,7 @@ func (a *Array) fitted(t DType, run runner) *Array {
 
 func requireFit[T number](a *Array) {
 	extremes := Stack(0, a.Min(), a.Max())
-	converted := readAs[T](extremes, 0, 2) // This aborts for an integer, but saturates a float.
+	converted := readAs[T](extremes, 0, 2) // Overflow aborts for an integer source; a float saturates.
 	if !a.dtype.isFloat() {
 		return
 	}
@@ -169,7 +169,7 @@ func (a *Array) float() *lazy.Tensor {
 	return a.as(Float32).tensor()
 }
 
-// atLeast converts a as an operation does that needs integers, or floats.
+// atLeast converts a for an operation that needs at least integers (t is Int32) or floats (t is Float32).
 func (a *Array) atLeast(t DType) *Array {
 	return a.then(func() *Array { return a.as(a.dtype.atLeast(t)) })
 }

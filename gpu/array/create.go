@@ -12,7 +12,7 @@ func Full(value Operand, shape ...int) *Array {
 	return try(func() *Array {
 		a := toArray(value).BroadcastTo(shape...)
 		if len(shape) > 0 && a.origin == fromConstant {
-			a.origin = fromDefault // BroadcastTo has made a new array, which no longer stands for a number.
+			a.origin = fromDefault // The result is a real array now, so it no longer adapts like a Go number.
 		}
 		return a
 	})
@@ -54,7 +54,8 @@ func Arange(n int) *Array {
 func Linspace(start, end float64, n int) *Array {
 	step := (end - start) / float64(max(n-1, 1))
 	return try(func() *Array {
-		// Only float64 hits the whole numbers and the zero that NumPy does, so the module computes the elements.
+		// In float32, elements that NumPy makes exactly zero or whole would be slightly off. The module therefore
+		// computes the elements in float64, and uploads them.
 		buffer := make([]float32, min(count([]int{n}), transferLen))
 		return upload(n, func(from, to int) any {
 			elements := buffer[:to-from]

@@ -21,6 +21,7 @@ func (s tableSource) shape() []int { return s.table.Shape }
 
 func (s tableSource) readAll() *Array { return s.readRows(0, s.shape()[0]) }
 
+// readRows uploads n rows from start on, after printing the notices about what parsing the table has changed.
 func (s tableSource) readRows(start, n int) *Array {
 	notices := s.table.Notices
 	if !s.table.IsInteger {
@@ -37,7 +38,8 @@ func (s tableSource) readRows(start, n int) *Array {
 	return uploadCells(s, Float64, shape, first, s.table.Floats)
 }
 
-// uploadCells returns an array with the cells from the given one on. Its type is t if the source keeps wide types.
+// uploadCells uploads a table's cells from index first on, which it gets from read, as an array of the given shape. The
+// array has the wide type t if the source keeps wide types, and otherwise the corresponding narrow type.
 func uploadCells[T int64 | float64](s tableSource, t DType, shape []int, first int, read func(int, []T)) *Array {
 	buffer := make([]T, min(count(shape), transferLen))
 	cells := func(start, end int) []T {

@@ -10,8 +10,8 @@ func (a *Array) FloorDiv(x Operand) *Array {
 	return a.binary(x, Int32, func(a, b *Array) *Array { return divide(own.FloorDiv, a, b) })
 }
 
-// Mod returns the remainder of FloorDiv, which has the sign of x. That of float32 is exact for a quotient of up to
-// 2^44, and zero beyond.
+// Mod returns the remainder of FloorDiv, which has the sign of x. For float32, the remainder is exact while the
+// quotient is at most 2^44, and zero for a larger quotient.
 func (a *Array) Mod(x Operand) *Array {
 	return a.binary(x, Int32, func(a, b *Array) *Array { return divide(own.Mod, a, b) })
 }
@@ -62,7 +62,7 @@ func divModFloats(a, b *Array) (quotient, rest *Array) {
 	return Where(isHuge.Or(isByZero), ratio, quotient), Where(isHuge.And(isByZero.Not()), 0, rest)
 }
 
-// productError returns what a·b exceeds its rounded product by (Dekker's algorithm), or zero if that overflows.
+// productError returns the rounding error a·b - product by Dekker's algorithm, or zero if computing it overflows.
 func productError(a, b, product *Array) *Array {
 	halves := func(x *Array) (high, low *Array) {
 		scaled := x.Mul(1<<12 + 1)

@@ -21,9 +21,17 @@
 // runs an own kernel, and to check positions or integers whose range it cannot deduce. Results have the same bits on
 // every exact device.
 //
-// Kernels compute in float32, so an array consists of one or two float32 tensors, which the code calls its parts. Two
-// parts are the real and the imaginary part, or the limbs of large integers: their high and low 16 bits. The bounds of
-// integers are the range that the package has deduced for them without reading any element.
+// Arrays are safe for concurrent use. Outside the sandbox the device is the CPU, so "go test" and debuggers work.
 //
-// Outside the sandbox the device is the CPU, so "go test" and debuggers work. Arrays are safe for concurrent use.
+// # Terms
+//
+//   - A kernel is an operation that the host runs on the device. The built-in kernels compute in float32.
+//   - An own kernel is a Go function that the module brings. The device runs it once for each item, like a GPU thread.
+//   - The parts of an array are the one or two float32 tensors that hold it. A complex array has two.
+//   - Limbs are the high and low 16 bits of int32 values. They are the two parts of integers too large for float32.
+//   - The bounds of an integer array are a range that the package has deduced without reading any element.
+//   - The origin of an int32 array says where its values came from, which decides how an overflow is reported.
+//   - A wide array has a wide type, and is stored as raw bytes instead of parts. Every other array is narrow.
+//   - A notice is a warning on standard error.
+//   - To abort is to panic with an error, which the exported function recovers and turns into a failed array.
 package array

@@ -40,7 +40,8 @@ func (t DType) isInteger() bool { return t == Int32 || t >= Uint32 && t <= Uint6
 // isWhole reports whether t holds integers or booleans.
 func (t DType) isWhole() bool { return t == Bool || t.isInteger() }
 
-// atLeast returns the type in which an operation computes that needs Int32 or Float32, or a later type.
+// atLeast returns the type in which an operation computes on t, if the operation needs at least the type least.
+// Integers become floats for Float32, and wide integers become Float64.
 func (t DType) atLeast(least DType) DType {
 	if t.isWide() && least == Float32 {
 		return Float64
@@ -76,6 +77,8 @@ func (t DType) String() string {
 // An Operand is an *Array, or a Go number or bool, which stands for an array without axes.
 type Operand = any
 
+// toArray returns an array operand as it is, and a Go number or bool as a scalar array. It aborts for a failed array,
+// for an integer beyond int32, and for any other type.
 func toArray(x Operand) *Array {
 	if a, ok := x.(*Array); ok {
 		abort.On(a.Err())
@@ -130,8 +133,8 @@ func (a *Array) pair(x Operand, least DType) (left, right *Array) {
 	return both[0], both[1]
 }
 
-// operand is like toArray for the other operand of a. A Go number adapts to a, or to the least type of the operation,
-// so it need not fit in 32 bits beside floats or a wide array.
+// operand is like toArray for x, the second operand of an operation on a. A Go number takes on the type of a, or the
+// type least that the operation needs, so it need not fit in 32 bits if the operation is on floats or a wide array.
 func (a *Array) operand(x Operand, least DType) *Array {
 	if b, ok := x.(*Array); ok {
 		abort.On(b.Err())
@@ -157,7 +160,7 @@ func (a *Array) operand(x Operand, least DType) *Array {
 func promote(least DType, arrays ...*Array) []*Array {
 	var run runner
 	common := Bool
-	if least == Float32 { // Integers that have no common type of their own still have this one.
+	if least == Float32 { // Integers without a common integer type can still meet as floats.
 		common = least
 	}
 	for _, a := range arrays {

@@ -54,7 +54,7 @@ func (a *Array) then(operation func() *Array) *Array {
 // catch returns the error with which do aborts, as an *Error.
 func catch(do func()) error { return located(abort.Catch(do)) }
 
-// located is like locate, but leaves nil and an *Error as they are.
+// located is like locate, but returns nil and an error that is already an *Error unchanged.
 func located(err error) error {
 	if _, ok := err.(*Error); err == nil || ok {
 		return err
@@ -62,7 +62,7 @@ func located(err error) error {
 	return locate(err)
 }
 
-// locate attributes an error to the outermost call into this package.
+// locate wraps err in an *Error with the file and line at which the user's program called into this package.
 func locate(err error) *Error {
 	const maxDepth = 1024
 	prefix := reflect.TypeFor[Error]().PkgPath() + "."

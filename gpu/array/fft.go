@@ -54,6 +54,7 @@ func (a *Array) IRFFT(axis, n int) *Array {
 	})
 }
 
+// transform applies a Fourier transform along one axis, by treating all other axes as a batch of rows.
 func (a *Array) transform(axis int, t fourier.Transform) *Array {
 	a.requireNarrow()
 	if t.N < 1 {

@@ -7,7 +7,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// function applies a function to the elements as floats: an own kernel to a wide type, and ofFloat32 to the others.
+// function applies an elementwise float function that has two implementations. A wide array is converted to Float64 for
+// the own kernel ofFloat64, and any other array to Float32 for ofFloat32.
 func (a *Array) function(ofFloat64 any, ofFloat32 func(x *Array) *Array) *Array {
 	return a.then(func() *Array {
 		if a.wide != nil {
@@ -17,7 +18,7 @@ func (a *Array) function(ofFloat64 any, ofFloat32 func(x *Array) *Array) *Array 
 	})
 }
 
-// apply is like function for a unary function of the kernel table.
+// apply is like function, with the built-in kernel's function f as the float32 implementation.
 func (a *Array) apply(f kernel.Function, ofFloat64 any) *Array {
 	return a.function(ofFloat64, func(x *Array) *Array { return floats(x.tensor().Apply(f)) })
 }

@@ -11,7 +11,7 @@ import (
 // Kernels compute in float32, which holds every integer up to 2^24. An integer array therefore carries bounds, which
 // each operation deduces without looking at the elements. While a result stays within 2^24, it is computed like a
 // float. Otherwise it has two limbs, high·2^16 + low, with a signed high and an unsigned low limb. Every step on limbs
-// is exact, and the result wraps as int32 does. The file origin.go reports that.
+// is exact, and the result wraps as int32 does. The file origin.go reports such an overflow.
 
 const (
 	maxExact = 1 << 24
@@ -44,7 +44,8 @@ func integers(t *lazy.Tensor, bounds interval) *Array {
 	return (&Array{dtype: Int32, bounds: bounds}).addPart(t)
 }
 
-// fromLimbs takes normalised limbs, and the bounds that their value had before it wrapped.
+// fromLimbs returns the Int32 array high·2^16 + low, for limbs that are within their 16 bits. The bounds are those of
+// the mathematical result, before it wraps to int32. Values that are small enough are joined into one float32 part.
 func fromLimbs(high, low *lazy.Tensor, bounds interval) *Array {
 	if bounds.isExact() {
 		return integers(joinLimbs(high, low), bounds)
@@ -63,8 +64,8 @@ func integerConstant(n int) *Array {
 	return fromLimbs(g.Full(float32(n>>limbBits)), g.Full(float32(n&(limbBase-1))), bounds)
 }
 
-// truncate converts floats to integers. Those need no limbs, because each is a float32 itself. The caller gives
-// them their origin.
+// truncate converts floats to Int32 by rounding towards zero. NaN becomes zero, and values out of range saturate. The
+// result needs no limbs, because each element is exactly a float32. The caller sets the result's origin.
 func truncate(x *lazy.Tensor) *Array {
 	const largest = 1<<31 - 1<<7 // among the float32 that fit in int32
 	whole := x.Apply(kernel.Abs).Apply(kernel.Floor).Mul(x.Apply(kernel.Sign)).Clip(math.MinInt32, largest)
@@ -73,7 +74,7 @@ func truncate(x *lazy.Tensor) *Array {
 	return result
 }
 
-// within returns the integers a with bounds that the caller knows to hold.
+// within returns the integer array a with new bounds, which the caller knows to hold.
 func (a *Array) within(bounds interval) (result *Array) {
 	if a.hasLimbs() {
 		result = fromLimbs(a.parts[0], a.parts[1], bounds)
@@ -84,7 +85,7 @@ func (a *Array) within(bounds interval) (result *Array) {
 	return result
 }
 
-// actualBounds waits for the extremes of the integers a, which are not empty.
+// actualBounds returns the minimum and maximum of a nonempty integer array. It waits for the device.
 func (a *Array) actualBounds() interval {
 	extremes := Stack(0, a.Min(), a.Max()).readIntegers(0, 2)
 	return interval{int(extremes[0]), int(extremes[1])}
@@ -99,7 +100,7 @@ func (a *Array) limbs() (high, low *lazy.Tensor) {
 	return splitAt(a.tensor(), limbBase)
 }
 
-// joinLimbs returns the nearest float32.
+// joinLimbs returns high·2^16 + low, rounded to float32.
 func joinLimbs(high, low *lazy.Tensor) *lazy.Tensor { return high.Scale(limbBase).Add(low) }
 
 // splitAt returns the floored quotient and the remainder for a power of two.
@@ -108,7 +109,7 @@ func splitAt(x *lazy.Tensor, base int) (quotient, rest *lazy.Tensor) {
 	return quotient, x.Sub(quotient.Scale(float32(base)))
 }
 
-// floorDiv returns the first result of splitAt.
+// floorDiv returns x/base rounded down, for a base that is a power of two.
 func floorDiv(x *lazy.Tensor, base int) *lazy.Tensor {
 	return x.Scale(1 / float32(base)).Apply(kernel.Floor)
 }
@@ -155,13 +156,15 @@ func addIntegers(f kernel.Function, a, b *Array) *Array {
 	return normalise(aHigh.Combine(f, bHigh), aLow.Combine(f, bLow), bounds)
 }
 
+// mulIntegers multiplies two Int32 arrays modulo 2^32. It uses one float multiplication if the bounds show that to be
+// exact, and otherwise multiplies limb by limb.
 func mulIntegers(a, b *Array) *Array {
 	bounds := a.bounds.times(b.bounds)
 	if bounds.isExact() && !a.hasLimbs() && !b.hasLimbs() {
 		return integers(a.tensor().Mul(b.tensor()), bounds)
 	}
 	aHigh, aLow := a.limbs()
-	if b.bounds == (interval{limbBase, limbBase}) && b.rank() == 0 { // This is how programs shift.
+	if b.bounds == (interval{limbBase, limbBase}) && b.rank() == 0 { // Programs shift by multiplying with 2^16.
 		return fromLimbs(signed(aLow, limbBase), graph().Full(0, a.shape()...), bounds)
 	}
 	bHigh, bLow := b.limbs()
@@ -186,7 +189,7 @@ func difference(a, b *Array) *lazy.Tensor {
 	return joinLimbs(aHigh.Sub(bHigh), aLow.Sub(bLow))
 }
 
-// split returns a>>n, and the n lowest bits of a. A limb has at least n bits.
+// split returns a>>n, and the n lowest bits of a. The count n is at most limbBits.
 func (a *Array) split(n int) (upper, lower *Array) {
 	base := 1 << n
 	upperBounds, lowerBounds := interval{a.bounds.low >> n, a.bounds.high >> n}, interval{0, base - 1}
@@ -233,8 +236,8 @@ func divMod(a, b *Array) (quotient, rest *Array) {
 // A bilinearFunc returns sums of products of one element of x and one of y, as a matmul or a convolution does.
 type bilinearFunc func(x, y *lazy.Tensor) *lazy.Tensor
 
-// ofIntegers applies f, whose sums have the given number of terms, at most maxExact. It splits large factors into
-// digits until each sum is exact.
+// ofIntegers applies f to integer arrays exactly. Each element of the result is a sum of the given number of products,
+// at most maxExact. Large factors are split into smaller digits until float32 holds every sum exactly.
 func (f bilinearFunc) ofIntegers(a, b *Array, terms int) *Array {
 	products := a.bounds.times(b.bounds)
 	if products.magnitude() <= maxExact/max(terms, 1) {
@@ -249,7 +252,7 @@ func (f bilinearFunc) ofIntegers(a, b *Array, terms int) *Array {
 	return f.ofIntegers(upper, b, terms).from(unchecked).Mul(1 << n).Add(f.ofIntegers(lower, b, terms))
 }
 
-// words returns the integers a in the form in which kernels take positions.
+// words returns the integer array a as 32-bit words, which is the form in which kernels take indices.
 func (a *Array) words() lazy.Words {
 	if !a.hasLimbs() {
 		return a.tensor().ToWords()

@@ -51,7 +51,7 @@ type arrayFile interface {
 	readRows(start, n int) *Array
 }
 
-// load reads the given rows, or with nil the whole array. It keeps wide types if it has a runner for them.
+// load reads a range of rows from a file, or the whole array if rows is nil. It narrows wide types if run is nil.
 func load(path string, rows *span, run runner) (*Array, error) {
 	a := try(func() (a *Array) {
 		withFile(path, run, func(s arrayFile) {
@@ -100,6 +100,8 @@ func splitPath(path string) (file, name string) {
 	return path, ""
 }
 
+// openFile recognises a file by its contents as a .npz archive, a .npy file or a text table, and opens the array or
+// column with the given name.
 func openFile(file *os.File, name string, run runner) arrayFile {
 	stat, err := file.Stat()
 	abort.On(err)

@@ -64,7 +64,7 @@ type Positions struct{ shape []int }
 // no memory. Iota(height, 1) and Iota(width) give each pixel its row and its column.
 func Iota(shape ...int) Positions { return Positions{slices.Clone(shape)} }
 
-// A mapping is one call of a kernel.
+// A mapping is one call of Map: an own kernel with its arguments and the layout of its results.
 type mapping struct {
 	name      string
 	function  reflect.Value
@@ -72,16 +72,17 @@ type mapping struct {
 	shape     []int // of the items
 	results   []result
 	rowSize   int
-	// cells has the lists of the command, each of which joins the caller's accumulators of one type.
+	// cells has one list for each type of accumulator, which concatenates the cells of all arguments of that type.
 	cells [listCount][]int64
 }
 
-// A result is a part of an item's row.
+// A result locates one return value of the kernel within a row, the bytes in which an item stores all its results.
 type result struct {
 	elementLayout
 	offset int
 }
 
+// newMapping checks that kernel is a plain top-level function whose results arrays can hold, and lays out the results.
 func newMapping(kernel any) *mapping {
 	f := reflect.ValueOf(kernel)
 	if f.Kind() != reflect.Func || f.IsNil() {
@@ -106,9 +107,10 @@ func newMapping(kernel any) *mapping {
 	return m
 }
 
-// symbolOf returns the name of a function. For one that begins with an inlined call, FuncForPC would name the callee.
+// symbolOf returns the name of a function. It avoids runtime.FuncForPC, which names the callee if the function begins
+// with an inlined call.
 func symbolOf(function reflect.Value) string {
-	frames := runtime.CallersFrames([]uintptr{function.Pointer(), 0}) // Only a further entry makes it add outer frames.
+	frames := runtime.CallersFrames([]uintptr{function.Pointer(), 0}) // Outer frames appear only if another PC follows.
 	for {
 		frame, more := frames.Next()
 		if frame.Func != nil || !more {
@@ -117,6 +119,8 @@ func symbolOf(function reflect.Value) string {
 	}
 }
 
+// run converts and broadcasts the arguments, launches the kernel, copies the accumulators back to the caller, and
+// returns an array for each of the kernel's results.
 func (m *mapping) run(args []any) (results []*Array) {
 	typ := m.function.Type()
 	if len(args) != typ.NumIn() {
@@ -147,6 +151,8 @@ func (m *mapping) run(args []any) (results []*Array) {
 	return results
 }
 
+// addArgument adds the argument x for the next parameter, and broadcasts the shape of the items with its shape. An
+// accumulator that is passed twice shares one range of cells.
 func (m *mapping) addArgument(parameter reflect.Type, x any) {
 	arg := newArgument(parameter, x)
 	m.shape = host.Broadcast(m.shape, arg.shape)
@@ -164,7 +170,7 @@ func (m *mapping) addArgument(parameter reflect.Type, x any) {
 	m.arguments = append(m.arguments, arg)
 }
 
-// extract returns the array of a result.
+// extract returns the array of one return value, given the result rows of all items and the items' shape.
 func (r result) extract(rows lazy.Words, items []int) *Array {
 	columns := rows.Columns(r.offset/wordSize, ceilDiv(r.size(), wordSize))
 	return r.decode(columns, slices.Concat(items, r.axes))

@@ -21,11 +21,11 @@ const (
 	fromCells
 )
 
-// An argument is that of one parameter.
+// An argument is what the caller of Map has passed for one parameter of the kernel.
 type argument struct {
 	parameter reflect.Type
 	source    source
-	shape     []int // that broadcasts to the items
+	shape     []int // is broadcast to the shape of the items
 	number    reflect.Value
 
 	// The elements are laid out as in Go, either in the module or on the device.
@@ -40,6 +40,8 @@ type argument struct {
 	list, firstCell int
 }
 
+// newArgument checks that x suits a kernel parameter of the given type, and decides how the items get their value: as
+// accumulator cells, one element each, a whole slice, their position, or one shared value.
 func newArgument(parameter reflect.Type, x any) *argument {
 	arg := &argument{parameter: parameter}
 	v := reflect.ValueOf(x)
@@ -102,7 +104,7 @@ func (arg *argument) takeArray(a *Array, element reflect.Type) {
 	arg.words, arg.shape = new(layout.encode(a)), a.shape()[:outer]
 }
 
-// takeValue takes what all items get.
+// takeValue stores a single Go value, which every item gets.
 func (arg *argument) takeValue(v reflect.Value) {
 	value := reflect.New(arg.parameter).Elem()
 	switch {
@@ -133,8 +135,8 @@ func memoryOf(v reflect.Value) []byte {
 	return unsafe.Slice((*byte)(v.Addr().UnsafePointer()), v.Type().Size())
 }
 
-// broadcast prepares an argument for the shape of the items. Only one that repeats between two of its own axes needs a
-// copy for that.
+// broadcast prepares an argument for the shape of the items. Usually an item finds its element by a division and a
+// remainder. The elements are copied out only if the argument repeats along an axis between two axes that it has.
 func (arg *argument) broadcast(items []int) {
 	if arg.source != fromElement && arg.source != fromPosition {
 		return

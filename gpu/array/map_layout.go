@@ -111,6 +111,8 @@ func (l elementLayout) encode(a *Array) lazy.Words {
 	return a.as(t).tensor().Bits()
 }
 
+// encodeIntegers returns the elements of an Int32 array as the bytes of the layout's integer type. It aborts if an
+// element does not fit, and waits for the device to find out if the bounds leave that open.
 func (l elementLayout) encodeIntegers(a *Array) lazy.Words {
 	if fits := integerRange(l.number); !fits.contains(a.bounds) && a.Size() > 0 {
 		actual := a.actualBounds()
@@ -139,7 +141,7 @@ func packBytes(t *lazy.Tensor) lazy.Words {
 	return padded.Reshape(words, wordSize).PackBytes()
 }
 
-// decode returns the array of a matrix that has one value in each row.
+// decode undoes encode. Each row of words holds one Go value, and the result is an array with the given shape.
 func (l elementLayout) decode(rows lazy.Words, shape []int) *Array {
 	t := l.dtype()
 	switch {

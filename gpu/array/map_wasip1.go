@@ -13,10 +13,10 @@ import (
 
 // This file implements the calling convention that docs/reference/go-kernels.md describes.
 
-// emptyInput is the address of a slice without elements. It is the start of the inputs' window.
+// emptyInput is the address that a kernel gets for an empty slice: the start of the address range for its inputs.
 const emptyInput = 0x4000_0000
 
-// fuelEstimates holds the limit that the host has last found for each kernel. Graph.Lend guards it.
+// fuelEstimates holds, by kernel name, the fuel limit that the host found at the last launch. Graph.Lend guards it.
 var fuelEstimates = sync.OnceValue(func() map[string]uint32 { return map[string]uint32{} })
 
 // launch runs the items on the device.
@@ -51,7 +51,9 @@ func (m *mapping) launch(rows *lazy.Tensor) {
 	}
 }
 
-// encode returns the two arguments that the kernel gets for a parameter.
+// encode returns the two Wasm arguments that stand for one Go parameter. The source is the address of the elements, or
+// a small number for an argument without memory. The detail is a value, a length, or the divisor and modulus by which
+// an item finds its element.
 func (arg *argument) encode(address kernel.Operand, items int) (source kernel.Argument, detail uint64) {
 	source = kernel.Argument{Type: kernel.I32Argument, Value: emptyInput}
 	if size := uint64(arg.words.Len() * wordSize); size > 0 {

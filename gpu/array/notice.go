@@ -37,14 +37,15 @@ func notice(kind noticeKind, text string) {
 // noticeAbout tells the user of something that Load has changed in a file's data, or left out.
 func noticeAbout(path, text string) { fmt.Fprintf(os.Stderr, "array: %s %s\n", path, text) }
 
-// noticeBooleans gives a notice for arithmetic that NumPy refuses. It is no error, because programs rely on it.
+// noticeBooleans gives a notice for arithmetic on booleans that NumPy refuses. This package allows such arithmetic,
+// because existing programs rely on it.
 func noticeBooleans() {
 	notice(booleanNotice, "NumPy refuses this for booleans, which count as 0 and 1 here; use Not or NotEqual for "+
 		"logic, or convert with AsType")
 }
 
-// noticeInfinities gives a notice if a program reads an infinite float32, which may be finite in NumPy's float64.
-// Looking at each operation's result instead would need a wait for each.
+// noticeInfinities gives a notice if a program reads an infinite float32, which might be finite in NumPy's float64. It
+// looks only at what the program reads, because checking every operation would wait for the device each time.
 func noticeInfinities(elements []float32) {
 	const exponentAndFraction, infinity = 1<<31 - 1, 0xff << 23
 	if hasNoticed(infinityNotice) {

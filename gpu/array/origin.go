@@ -36,12 +36,12 @@ func (a *Array) from(o origin) *Array {
 	return &Array{dtype: Int32, parts: a.parts, bounds: a.bounds, origin: o}
 }
 
-// reportsWraps reports whether a wrap would still have to be reported.
+// reportsWraps reports whether an overflow of integers with this origin would still cause an error or a notice.
 func (o origin) reportsWraps() bool {
 	return o == from64BitFile || o == fromDefault && !hasNoticed(wrapNotice)
 }
 
-// reportWrap fails or gives the notice.
+// reportWrap reports an overflow of int32: as an error for data from a 64-bit file, and otherwise as a notice.
 func (o origin) reportWrap() {
 	if o == from64BitFile {
 		abort.Errorf("the result does not fit in int32, to which Load has narrowed a file's integers; use LoadExact " +
@@ -51,8 +51,9 @@ func (o origin) reportWrap() {
 		"or with AsType(array.Int32) if it should wrap")
 }
 
-// checked returns the integer result a, and reports a wrap as its origin demands. It does nothing if the bounds rule
-// one out. The estimate is the same result in floats.
+// checked tests whether the Int32 result a has overflowed, and reports that as its origin demands. It finds out by
+// comparing a with estimate, which computes the same result in floats. It skips the test if the bounds rule out an
+// overflow.
 func (a *Array) checked(estimate func() *lazy.Tensor) *Array {
 	if a.bounds != anyInt32() || !a.origin.reportsWraps() {
 		return a
@@ -64,8 +65,8 @@ func (a *Array) checked(estimate func() *lazy.Tensor) *Array {
 	return measured
 }
 
-// measure waits for the device to learn whether the integers a have wrapped. It also returns them with their actual
-// bounds, which spare the following operations this wait, and often their limbs.
+// measure waits for the device to learn whether the integer array a has wrapped. It also returns a with its actual
+// bounds, so that later operations need not wait again, and can often do without limbs.
 func (a *Array) measure(estimate *lazy.Tensor) (measured *Array, hasWrapped bool) {
 	const (
 		halfAWrap     = 1 << 31
@@ -92,7 +93,7 @@ func (a *Array) rounded() *lazy.Tensor {
 	return a.tensor()
 }
 
-// roundingErrors returns what the integers a exceed their rounded values by.
+// roundingErrors returns a - rounded, where rounded holds the nearest float32 of each integer in a.
 func (a *Array) roundingErrors(rounded *lazy.Tensor) *lazy.Tensor {
 	high, low := a.limbs()
 	return high.Scale(limbBase).Sub(rounded).Add(low)

@@ -25,7 +25,8 @@ func (a *Array) Pow(x Operand) *Array {
 	})
 }
 
-// narrowPower takes the exponent both in the type of a, and as the program has passed it.
+// narrowPower implements Pow for narrow types. It prefers repeated multiplication and square roots to exp and log where
+// the exponent allows. The exponent is passed twice: b has the type of a, and x is the caller's operand.
 func (a *Array) narrowPower(b *Array, x Operand) *Array {
 	const mostProducts = 128 // Beyond this exponent, repeated products are no more accurate than a logarithm.
 	if exponents, ok := x.(*Array); ok && exponents.dtype <= Int32 {
@@ -106,7 +107,7 @@ func (a *Array) halfPower(p float64) *Array {
 	return result
 }
 
-// power has the special cases of pow in IEEE 754.
+// power computes base to the exponent for any floats, with the special cases of pow in IEEE 754.
 func power(base, exponent *lazy.Tensor) *Array {
 	x, p := floats(base), floats(exponent)
 	size := x.Abs()

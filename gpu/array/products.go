@@ -9,7 +9,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// of applies f to arrays of any type. Its sums have the given number of terms.
+// of applies f to arrays of any type. Each element of the result is a sum of the given number of products.
 func (f bilinearFunc) of(a, b *Array, terms int) *Array {
 	a, b = a.pair(b, Bool)
 	switch a.dtype {
@@ -106,8 +106,8 @@ func (a *Array) Conv2D(filters *Array, mode Mode) *Array {
 	})
 }
 
-// correlate pads images for a mode, and slides the filters over them. In ModeSame, centre gives the position in a
-// filter that lies over the output, on which NumPy and PyTorch disagree for an even side.
+// correlate pads images as the mode demands, and slides the filters over them. In ModeSame, centre returns the position
+// in a filter that lies over the output element. NumPy and PyTorch disagree about it for filters of even length.
 func (a *Array) correlate(filters *Array, mode Mode, centre func(side int) int) *Array {
 	padded := a
 	for axis := 2; axis < 4; axis++ {

@@ -34,7 +34,8 @@ func (r *Random) draw(distribution kernel.Function, shape []int) *Array {
 	})
 }
 
-// Integers returns int32 numbers from low up to high, without high. Their chances are equal within one part in 2^20.
+// Integers returns int32 numbers from low up to high, without high. Their probabilities are equal within one part in
+// 2^20.
 func (r *Random) Integers(low, high int, shape ...int) *Array {
 	const spareBits = 20
 	return try(func() *Array {
@@ -56,6 +57,6 @@ func (r *Random) Integers(low, high int, shape ...int) *Array {
 
 // Permutation returns the int32 numbers from 0 to n-1 in a random order.
 func (r *Random) Permutation(n int) *Array {
-	// One key has only 24 bits, and ties keep their order, so the numbers are shuffled twice.
+	// A random sort key has only 24 bits, and ties keep their order. One shuffle would be biased, so there are two.
 	return r.Uniform(n).ArgSort(0).At(r.Uniform(n).ArgSort(0))
 }

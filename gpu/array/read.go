@@ -153,6 +153,7 @@ func (a *Array) format(shape []int, start int) string {
 	return "[" + strings.Join(items, separator) + "]"
 }
 
+// element reads the element at the row-major position i as a Go value, for printing.
 func (a *Array) element(i int) any {
 	switch a.dtype {
 	case Bool:

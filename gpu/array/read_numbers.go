@@ -38,6 +38,8 @@ func readAs[T number](a *Array, start, n int) []T {
 
 func isFloat[T number]() bool { return T(1)/2 != 0 }
 
+// convertAll converts a slice of numbers to another type. A float that becomes an integer saturates, whereas an integer
+// that does not fit aborts.
 func convertAll[To, From number](elements []From) []To {
 	if same, ok := any(elements).([]To); ok {
 		return same
@@ -57,7 +59,8 @@ func convertAll[To, From number](elements []From) []To {
 	return converted
 }
 
-// saturate truncates a float to the nearest integer of a type. Go leaves that to the platform.
+// saturate truncates a float to an integer type, and clamps it to that type's range. Go's own conversion is
+// implementation-defined out of range.
 func saturate[T number](x float64) T {
 	var zero, smallest T
 	largest := uint64(math.MaxUint64) >> (64 - byteBits*unsafe.Sizeof(zero))

@@ -11,7 +11,8 @@ import (
 
 type binaryFunc func(*Array, Operand) *Array
 
-// A reduction is an associative operation: in the reduce kernel, in the own kernels, and on whole arrays.
+// A reduction is an associative operation such as a sum, in three forms: for the built-in reduce kernel, for the own
+// kernels of wide types, and as an elementwise function of two arrays.
 type reduction struct {
 	function kernel.Function
 	op       own.Op
@@ -35,8 +36,9 @@ func (a *Array) Prod(axes ...int) *Array {
 	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(product(), axes) })
 }
 
-// withoutOverflow applies an operation whose integer result NumPy would widen to 64 bits. If the bounds leave open
-// whether that has wrapped, it waits for the device, and compares it with the result in floats.
+// withoutOverflow applies a sum or product that NumPy would compute in 64 bits, and must not silently wrap in 32. If
+// the bounds leave an overflow open, it waits for the device, and compares the result with the same operation on
+// floats.
 func (a *Array) withoutOverflow(operation func(*Array) *Array) *Array {
 	x := a.atLeast(Int32)
 	if x.dtype == Uint32 {
@@ -117,7 +119,7 @@ func (a *Array) keptShape(axes []int) []int {
 // Std returns the square root of Var.
 func (a *Array) Std(axes ...int) *Array { return a.Var(axes...).Sqrt() }
 
-// reducedAxes resolves the axes of a reduction. The longest comes first, because it leaves the least to the others.
+// reducedAxes resolves the axes of a reduction, longest first, because reducing that axis shrinks the data most.
 func (a *Array) reducedAxes(list []int) []int {
 	axes, shape := a.axes(list), a.shape()
 	if len(list) == 0 {
@@ -129,6 +131,7 @@ func (a *Array) reducedAxes(list []int) []int {
 	return axes
 }
 
+// reduce applies r along the listed axes, or along all if the list is empty, and drops those axes from the shape.
 func (a *Array) reduce(r reduction, list []int) *Array {
 	return a.then(func() *Array {
 		axes := a.reducedAxes(list)

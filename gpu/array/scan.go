@@ -43,7 +43,7 @@ func (r reduction) scan(a *Array) *Array {
 	inner := r.scanBlock(padded.MoveAxis(1, 0).Reshape(block, -1))
 	totals := inner.At(-1)
 	ends := r.scan(totals.Reshape(blocks, width))
-	first := a.Slice(0, 0, 1) // An extreme has no identity, but does not change if it sees a row twice.
+	first := a.Slice(0, 0, 1) // Min and max have no identity, but repeating a row does not change them.
 	if r.identity != nil {
 		first = a.filled(r.identity, 1, width)
 	}
@@ -70,8 +70,10 @@ func (r reduction) scanBlock(a *Array) *Array {
 	return Concat(0, rows...)
 }
 
-// keepOrder corrects the rounding of a block's results, so that they stand to the block's end, from which the next
-// block starts, as the running results within the block stand to its total.
+// keepOrder keeps rounding from making a running sum move backwards at the border of two blocks. Within a block, inner
+// holds the running results and total the last of them. With the earlier blocks included, these are results and end,
+// and the next block starts from end. A result is replaced by end if rounding has put it on the wrong side of end, or
+// if its inner value equals total.
 func keepOrder(results, end, inner, total *Array) *Array {
 	isPastEnd := inner.Sub(total).Sign().Mul(results.Sub(end)).Less(0)
 	return Where(isPastEnd.Or(inner.Equal(total)), end, results)

@@ -21,7 +21,8 @@ func (a *Array) With(value Operand, index ...Index) *Array {
 	})
 }
 
-// assignable converts values to the type of a, and gives them the origin that a has after their assignment.
+// assignable converts values to the type of a for an assignment into a. The converted values carry the origin that the
+// updated array must have.
 func (a *Array) assignable(values *Array) *Array {
 	o := a.origin
 	if o != from32Bits && values.dtype == Int32 {
@@ -54,8 +55,9 @@ func (a *Array) AddAt(value Operand, index ...Index) *Array {
 	})
 }
 
-// update combines the selected elements with values: by onView if the index has no arrays, and otherwise by onRows. A
-// nil onView replaces them.
+// update returns a with the elements that index selects combined with values. An index of only integers and slices
+// selects a view, which onView combines with the values; a nil onView overwrites the view. An index with arrays selects
+// rows of a matrix, which onRows updates.
 func (a *Array) update(
 	index []Index, values *Array, onView binaryFunc, onRows func(table, numbers, rows *Array) *Array,
 ) *Array {
@@ -77,14 +79,14 @@ func (a *Array) update(
 		return s.replaceView(a, onView(s.view(a), values))
 	}
 	numbers := s.rows
-	if numbers.rank() != 1 { // The program's own vector keeps what has been found out about it.
+	if numbers.rank() != 1 { // A vector is not reshaped, so that it keeps its cached mostRepeats.
 		numbers = numbers.Reshape(-1)
 	}
 	table := onRows(s.table().enter(s.view(a)), numbers, s.picked().enter(values))
 	return s.replaceView(a, s.table().leave(table))
 }
 
-// addRows adds each of some rows to the row of the matrix a that has its number.
+// addRows is a scatter-add: it returns the matrix a with rows[i] added to row numbers[i], for each i.
 func (a *Array) addRows(numbers, rows *Array) *Array {
 	switch n := numbers.Size(); {
 	case a.wide != nil:
@@ -102,8 +104,8 @@ func (a *Array) addRows(numbers, rows *Array) *Array {
 	return a.Add(sums.of(rows, Full(true), numbers.Size()))
 }
 
-// addWideRows is addRows for wide types. It sorts the rows, and doubles the length of their running sums until the
-// last row of each number holds the sum of all.
+// addWideRows is addRows for wide types. It sorts the rows by their destination, and does a segmented prefix sum in
+// doubling steps, until the last row for each destination holds the sum of all its rows.
 func (a *Array) addWideRows(numbers, rows *Array) *Array {
 	order := numbers.ArgSort(0)
 	sorted, sums := numbers.At(order), rows.At(order)
@@ -118,7 +120,8 @@ func (a *Array) addWideRows(numbers, rows *Array) *Array {
 	return a.Add(a.filled(0, a.shape()...).setRows(sorted, sums))
 }
 
-// setRows is like addRows, but replaces. Kernels can only add, so it first finds the last source of each row.
+// setRows is like addRows, but overwrites the rows of a. The built-in kernel can only scatter-add, so setRows first
+// finds the last source row for each destination.
 func (a *Array) setRows(numbers, rows *Array) *Array {
 	order := numbers.ArgSort(0)
 	sorted := numbers.At(order)
@@ -130,7 +133,8 @@ func (a *Array) setRows(numbers, rows *Array) *Array {
 // nowhere is a position that scatter ignores.
 const nowhere = -1
 
-// scatter returns n integers, which are those of the vector a at distinct positions, and zero elsewhere.
+// scatter returns an integer vector of length n, which has a[i] at positions[i] and zero elsewhere. The positions must
+// be distinct.
 func (a *Array) scatter(positions *Array, n int) *Array {
 	words := positions.words()
 	return a.each(func(t *lazy.Tensor) *lazy.Tensor {

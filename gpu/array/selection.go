@@ -45,7 +45,7 @@ func (s *selection) resolve(a *Array, index []Index) {
 		shape   [fewAxes]int
 	})
 	s.strides, s.viewShape = room.strides[:0], room.shape[:0]
-	advanced := make([]int, 0, fewAxes) // Beside an array, an integer counts as one too.
+	advanced := make([]int, 0, fewAxes) // NumPy treats an integer beside an array as an advanced index too.
 	for i, item := range subscripts {
 		rest := shape[len(s.strides):]
 		switch item := item.(type) {
@@ -103,7 +103,8 @@ func (s *selection) slice(item span, n int) {
 	s.viewShape = append(s.viewShape, stride.Count)
 }
 
-// pick adds an array that indexes axes of the given lengths. The view merges those of a mask into one.
+// pick adds an advanced index, an array of positions or a mask, for the next axes, which have the given lengths. A mask
+// may cover several axes, and the view flattens these into one.
 func (s *selection) pick(positions *Array, lengths []int) {
 	if positions.dtype == Bool {
 		if !slices.Equal(positions.shape(), lengths) {
@@ -131,7 +132,7 @@ func (a *Array) checkedPositions(n int) *Array {
 	}
 	a = a.fitted(Int32, nil)
 	if (interval{0, n - 1}).contains(a.bounds) {
-		return a // The program's own array keeps what has been found out about it.
+		return a // The same array keeps its cached mostRepeats.
 	}
 	if valid := (interval{-n, n - 1}); a.Size() > 0 && !valid.contains(a.bounds) {
 		actual := a.actualBounds()
@@ -160,7 +161,7 @@ func (s *selection) flip(a *Array) *Array {
 	return a
 }
 
-// replaceView returns a with other elements in the place of its view.
+// replaceView returns a copy of a in which view replaces the elements that the integers and slices select.
 func (s *selection) replaceView(a, view *Array) *Array {
 	shape := make([]int, len(s.strides))
 	for i, stride := range s.strides {

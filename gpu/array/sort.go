@@ -36,8 +36,8 @@ func (a *Array) ArgSort(axis int) *Array {
 	})
 }
 
-// sortDigits returns the digits of keys that have the order of a, from the lowest on. It returns nil if the kernel can
-// sort a itself.
+// sortDigits prepares a radix sort for elements that one float32 cannot hold. It maps them to keys with the same order,
+// and returns the keys' digits, least significant first. It returns nil if the kernel can sort a directly.
 func (a *Array) sortDigits() (digits []*Array) {
 	switch {
 	case a.hasLimbs():
@@ -73,7 +73,7 @@ func (a *Array) SearchSorted(values *Array, side Side) *Array {
 		positions := Full(0).BroadcastTo(values.shape()...).from(fromDefault)
 		a.requireReal()
 		values.requireReal()
-		// Each value belongs within the remaining number of elements from its position on.
+		// This is a binary search: each value's answer lies within remaining elements after its current position.
 		for remaining := a.Size(); remaining > 0; remaining /= 2 {
 			step := remaining - remaining/2
 			probes := a.At(positions.Add(step - 1))

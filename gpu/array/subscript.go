@@ -72,6 +72,7 @@ func parseIndex(subscripts []subscript, index []Index) []subscript {
 	return subscripts
 }
 
+// parseSubscript parses one item of an index in Python's syntax: an integer, a slice, None or "...".
 func parseSubscript(text string) (subscript, error) {
 	switch text {
 	case "None":

@@ -6,8 +6,8 @@ import (
 	"idlemesh/gpu/array/internal/own"
 )
 
-// The functions in this file are not in the kernel table. For float32 they are composed of those that are, so they need
-// no own kernel.
+// The device has no built-in kernel for the functions in this file. For float32 they are composed of built-in
+// functions, so they need no own kernel.
 
 // Expm1 returns exp(a) - 1, which is accurate near zero too.
 func (a *Array) Expm1() *Array {
@@ -26,19 +26,20 @@ func (a *Array) Log1p() *Array {
 	})
 }
 
-// Log2 returns the logarithms to base 2. Those of its powers are exact.
+// Log2 returns the logarithms to base 2. The result is exact for a power of 2.
 func (a *Array) Log2() *Array {
 	const largestExponent = 126
 	return a.function(own.Log2, func(x *Array) *Array { return x.logarithm(2, largestExponent) })
 }
 
-// Log10 returns the logarithms to base 10. Those of its powers are exact.
+// Log10 returns the logarithms to base 10. The result is exact for a power of 10.
 func (a *Array) Log10() *Array {
 	const largestExponent = 37
 	return a.function(own.Log10, func(x *Array) *Array { return x.logarithm(10, largestExponent) })
 }
 
-// logarithm divides the float32 a by the nearest power of the base, which leaves exactly 1 for a power.
+// logarithm returns the logarithms of the float32 array a to a base. It first divides by the nearest power of the base,
+// so that an exact power leaves 1 and gets an exact result.
 func (a *Array) logarithm(base float64, largestExponent int) *Array {
 	powers := make([]float64, 2*largestExponent+1)
 	for i := range powers {

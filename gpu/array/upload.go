@@ -66,6 +66,8 @@ type converter struct {
 	bounds   interval // of all integers so far
 }
 
+// convert returns the array type for a slice of Go values, and the bytes to upload. These may be in the converter's
+// buffers, and are then valid only until the next call.
 func (c *converter) convert(slice any) (DType, []byte) {
 	c.floats = c.floats[:0]
 	switch elements := slice.(type) {
@@ -102,7 +104,8 @@ func (c *converter) convert(slice any) (DType, []byte) {
 	panic(fmt.Sprintf("array: no conversion from %T", slice))
 }
 
-// roundAll applies toFloat32. A call costs more than a conversion, so it makes one only for a number out of range.
+// roundAll converts elements to float32. It calls toFloat32, which gives the notice, only for a number out of range,
+// because the call costs more than the conversion.
 func roundAll(dst []float32, elements []float64) {
 	for i, x := range elements {
 		dst[i] = float32(x)

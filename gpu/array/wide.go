@@ -92,6 +92,7 @@ func wideConstant(t DType, x Operand, run runner) *Array {
 	return constantOf[float64](x, run)
 }
 
+// constantOf returns a scalar wide array of type T for the Go number x.
 func constantOf[T ExactElement](x Operand, run runner) *Array {
 	var element []T
 	switch v := reflect.ValueOf(x); {
@@ -121,7 +122,7 @@ func (a *Array) call(kernel any, args ...any) *Array {
 		if !isArray {
 			continue
 		}
-		shape = host.Broadcast(shape, b.shape()) // The runner would report a mismatch with the kernel's name.
+		shape = host.Broadcast(shape, b.shape()) // Check here, or the error would name an internal kernel.
 		if b.wide != nil && b.wide.number != nil {
 			args[i] = b.wide.number // A kernel gets a number without reading memory.
 		}

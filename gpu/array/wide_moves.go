@@ -21,7 +21,8 @@ func selectWide(mask, yes, no *Array) *Array {
 	return yes.call(kernel, mask.as(Float32), yes.bits(), no.bits()).withBitsAs(yes.dtype)
 }
 
-// gather returns the elements at some row-major positions of the wide array a, which another one may continue.
+// gather returns the elements at some row-major positions of the wide array a. If continuation is not nil, the
+// positions index the concatenation of a and continuation.
 func (a *Array) gather(positions any, continuation *Array) *Array {
 	if continuation == nil {
 		continuation = wideArray(a.dtype, graph().Empty(0).AsWords(), []int{0}, a.wide.run)
@@ -30,7 +31,8 @@ func (a *Array) gather(positions any, continuation *Array) *Array {
 	return a.wide.run(kernel, positions, a.bits(), continuation.bits())[0].withBitsAs(a.dtype)
 }
 
-// rearrange is each for a wide array. Its memory can have no views, so f moves the positions of the elements instead.
+// rearrange implements each for a wide array. Wide memory has no strided views, so rearrange applies f to a tensor of
+// the elements' positions, and gathers the elements from the resulting positions.
 func (a *Array) rearrange(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 	positions := Arange(a.Size()).Reshape(a.shape()...)
 	moved := positions.each(f)
@@ -53,7 +55,7 @@ func mergeWide(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays []*Array) *Arra
 	return first.gather(merge(f, positions...), second)
 }
 
-// joinHalves returns at most two arrays that have all elements of some wide arrays in order.
+// joinHalves concatenates the elements of some wide arrays into at most two arrays, because gather reads from two.
 func joinHalves(arrays []*Array) (first, second *Array) {
 	if len(arrays) == 1 {
 		return arrays[0], nil

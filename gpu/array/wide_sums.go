@@ -7,8 +7,8 @@ import (
 	host "idlemesh/gpu/internal/runner/array"
 )
 
-// fold combines each block of own.BlockLen terms along an axis of the wide array a. A running fold instead keeps the
-// result after each term, and takes an axis no longer than a block.
+// fold reduces each block of own.BlockLen elements along an axis of the wide array a. If isRunning is set, it computes
+// a prefix scan instead, and the axis must be no longer than one block.
 func (a *Array) fold(op own.Op, axis int, isRunning bool) *Array {
 	shape := a.shape()
 	n, inner := shape[axis], count(shape[axis+1:])

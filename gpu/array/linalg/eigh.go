@@ -8,12 +8,12 @@ import (
 )
 
 // Eigh uses the block Jacobi method. The rows are divided into groups of half a block. In each round the groups form
-// pairs, an item diagonalises the block of each pair, and two matmuls apply those rotations to the whole matrix. In a
-// sweep of rounds, every group meets every other.
+// pairs, one item of a kernel, like a GPU thread, rotates each pair's block towards a diagonal, and two matmuls apply
+// those rotations to the whole matrix. In a sweep of rounds, every group meets every other.
 
 const (
 	group = block / 2
-	// maxSweeps is several times what convergence takes, since that is quadratic.
+	// maxSweeps limits the sweeps. Convergence is quadratic, and takes several times fewer.
 	maxSweeps = 60
 	// An element is negligible if it is at most this share of the larger diagonal element in its row and column.
 	// Rotating it away would only add rounding errors, without end if eigenvalues repeat.
@@ -52,12 +52,13 @@ func Eigh(a *array.Array) (values, vectors *array.Array, err error) {
 	return values, vectors, array.Eval(values, vectors)
 }
 
-// diagonalise returns the eigenvectors of a matrix of whole blocks as rows. A row of zeros keeps its unit vector.
+// diagonalise returns the eigenvectors, as rows, of a symmetric matrix whose size is a multiple of block. A row of
+// zeros, as from padding, keeps its unit vector.
 func diagonalise(a *array.Array) (*array.Array, error) {
 	n := a.Dim(0)
 	pairs, next, eye := array.Arange(n/block), nextRound(n), array.Eye(n)
 	rows := eye
-	tolerance := 4 * negligible * negligible * float64(n) // of the squares, which n negligible ones in each row meet
+	tolerance := 4 * negligible * negligible * float64(n) // bounds the sum of squares if all elements are negligible
 	for range maxSweeps {
 		squares := a.Square()
 		isDone, err := squares.Sub(squares.Mul(eye)).Sum().LessEqual(squares.Sum().Mul(tolerance)).Item()
@@ -94,7 +95,8 @@ func nextRound(n int) *array.Array {
 	return array.FromSlice(sources, groups, 1).Mul(group).Add(array.Arange(group)).Reshape(n)
 }
 
-// jacobiSweep returns the rotation u that brings u·a·uᵀ nearer to a diagonal matrix, for one of some blocks.
+// jacobiSweep returns the rotation u that brings u·a·uᵀ nearer to a diagonal matrix, where a is the block with the
+// item's number.
 //
 //idlemesh:kernel
 func jacobiSweep(item int32, blocks []float32) (u [block][block]float32) {

@@ -7,9 +7,9 @@ import (
 	"idlemesh/gpu/array"
 )
 
-// A matrix is factored in panels of a block of columns. One item cannot write a whole panel, so the panel is divided
-// into leaves of rows, as in a tall-and-skinny QR. Each leaf is reduced to a triangle in its first rows. Those
-// triangles form a shorter panel, which is factored in the same way.
+// A matrix is factored in panels, each of block columns. One item of a kernel, like a GPU thread, cannot write a whole
+// panel, so the panel is divided into leaves of rows, as in a tall-and-skinny QR. Each leaf is reduced to a triangle in
+// its first rows. Those triangles form a shorter panel, which is factored in the same way.
 
 const leafRows = 8 * block
 
@@ -99,7 +99,7 @@ func addMultiple(y, x *[leafRows]float32, factor float32, start, end int32) {
 	}
 }
 
-// apply multiplies a matrix with the panel's rows by the orthogonal factor, or by its transpose.
+// apply multiplies c, which has as many rows as the panel, by the panel's orthogonal factor or its transpose.
 func (q *reflection) apply(c *array.Array, transposed bool) *array.Array {
 	rows, leaves, columns := c.Dim(0), q.v.Dim(0), c.Dim(1)
 	c = padded(c, 0, leafRows).Reshape(leaves, leafRows, columns)
@@ -123,7 +123,8 @@ type factorization struct {
 	r      *array.Array // has as many rows as there are factored columns
 }
 
-// factor decomposes the first n columns of a matrix with at least n rows. It only transforms the others.
+// factor computes the QR decomposition of the first n columns of a matrix with at least n rows. Any further columns,
+// such as the right sides of a system, are only multiplied by the transposed orthogonal factor.
 func factor(a *array.Array, n int) (*factorization, error) {
 	f := &factorization{rows: a.Dim(0)}
 	strips := []*array.Array{a.Slice(0, 0, 0)}

@@ -55,8 +55,8 @@ func square(a *array.Array) (*array.Array, error) {
 	return a, err
 }
 
-// withColumns checks the right side of a system with so many equations, and calls solve with it as a matrix. The
-// solution for a vector is a vector.
+// withColumns checks that b is a right side for a system with the given number of rows, and calls solve with b as a
+// matrix. If b is a vector, so is the result.
 func withColumns(b *array.Array, rows int, solve func(*array.Array) (*array.Array, error)) (*array.Array, error) {
 	b, err := floats(b)
 	if err != nil {

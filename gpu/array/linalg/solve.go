@@ -78,7 +78,7 @@ func fit(a, b *array.Array) (*array.Array, error) {
 // maxCondition is the condition number at which the rounding of float32 reaches the first digit of a solution.
 const maxCondition = 1 << 20
 
-// factorFullRank is like factor, but fails if the first n columns are nearly dependent. Their units do not matter.
+// factorFullRank is like factor, but fails if the first n columns are nearly dependent, whatever the scale of each.
 func factorFullRank(a *array.Array, n int) (*factorization, error) {
 	if err := requireFinite(a.Slice(1, 0, n)); err != nil {
 		return nil, err
@@ -91,8 +91,8 @@ func factorFullRank(a *array.Array, n int) (*factorization, error) {
 	return f, require(condition(f.r.Slice(1, 0, n)).Less(maxCondition), singular)
 }
 
-// condition estimates the condition number of an upper triangular matrix whose columns are scaled to length 1. Its
-// diagonal alone can hide a large one, so this is a step of inverse iteration from a few random vectors.
+// condition estimates the condition number of an upper triangular matrix after scaling its columns to length 1. The
+// diagonal alone can hide a large condition number, so it takes a step of inverse iteration from a few random vectors.
 func condition(r *array.Array) *array.Array {
 	const vectors, seed = 4, 1
 	lengths := func(a *array.Array) *array.Array { return a.Square().Sum(0).Sqrt() }

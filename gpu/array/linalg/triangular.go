@@ -7,10 +7,12 @@ import (
 	"idlemesh/gpu/array"
 )
 
-// triangle takes the place of block in this file. These kernels do so little work that their launches would dominate.
+// triangle is the side of the blocks in this file. It is larger than block, because these kernels do so little work
+// that launching them would otherwise take most of the time.
 const triangle = 2 * block
 
-// firstHalf returns where to divide n rows, which are more than a triangle. Only the last one is then incomplete.
+// firstHalf returns where to split n rows, which are more than triangle, for recursion. The result is a multiple of
+// triangle, so only the last block is incomplete.
 func firstHalf(n int) int { return (n + triangle) / (2 * triangle) * triangle }
 
 // Cholesky returns the lower triangular l with l·lᵀ = a. It reads only the lower triangle of a.
@@ -20,7 +22,7 @@ func Cholesky(a *array.Array) (l *array.Array, err error) {
 		return nil, err
 	}
 	l = cholesky(a)
-	pivots := diagonal(l) // Each element below the diagonal enters a later pivot, so that shows a NaN too.
+	pivots := diagonal(l) // Every element feeds into a later pivot, so a NaN anywhere shows here.
 	if err := require(pivots.Greater(0).And(pivots.IsFinite()), ErrNotPositiveDefinite); err != nil {
 		return nil, err
 	}

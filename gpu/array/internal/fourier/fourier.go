@@ -3,6 +3,12 @@
 // The transform is a mixed-radix Cooley-Tukey FFT whose butterflies are small dense matrices. Those take more
 // arithmetic than radix-2 butterflies, but few passes over memory, and they give the same bits on every device. A
 // length with a large prime factor goes through Bluestein's algorithm. A Planner is safe for concurrent use.
+//
+// # Terms
+//
+//   - The length is a product of radices, so the index of a time or a frequency has one digit for each radix.
+//   - A stage transforms one digit of time into one digit of frequency.
+//   - A part is the real or the imaginary part.
 package fourier
 
 import (
@@ -62,8 +68,8 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	if !ok {
 		return p.bluestein(t, x)
 	}
-	// The axes of z are the rows, the frequencies so far, the part, the digit of time that the next stage sums over,
-	// and the later digits.
+	// The axes of z are: the rows, the frequency digits that earlier stages have computed, the part, the digit of time
+	// that the next stage sums over, and the remaining digits of time.
 	all := append(slices.Clone(radices), last)
 	rows, done := x.Re.Shape()[0], 1
 	z := p.arrange(x, t.N/all[0])
@@ -88,8 +94,8 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	return Complex{part(0), part(1)}
 }
 
-// arrange pads x to whole values of its first digit, each of which covers so many points. The zeros beyond those need
-// no arithmetic.
+// arrange lays x out for the first stage, in which each value of the first digit of time covers the given number of
+// points. It pads the rows only to a multiple of that number, because any further zeros would need no arithmetic.
 func (p *Planner) arrange(x Complex, points int) *lazy.Tensor {
 	rows, length := x.Re.Shape()[0], x.Re.Shape()[1]
 	digits := max(1, ceilDiv(length, points))

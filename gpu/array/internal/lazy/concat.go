@@ -48,7 +48,8 @@ func (g *Graph) joined(shape []int, parts []*Tensor) *Tensor {
 	return g.add(t, t.len, parts)
 }
 
-// join computes a node whose inputs follow each other in memory. One that has no value yet is computed in its place.
+// join computes a concatenation, whose inputs lie one after the other in the result's memory. An input that has not
+// been computed yet is written straight into its part of the result, which saves a copy.
 func (g *Graph) join(n *node) {
 	m := g.machine
 	out := m.Empty(array.Float32, n.shape...)

@@ -16,7 +16,8 @@ const (
 const (
 	// maxFilterLen keeps each side of a filter within the 16 bits that a command has for it.
 	maxFilterLen = 1<<16 - 1
-	// maxPlaneFLOP limits the cost of one filter on one image, which the machine cannot divide.
+	// maxPlaneFLOP limits the cost of one filter on one image, because the machine cannot split that into smaller
+	// commands.
 	maxPlaneFLOP = kernel.MaxFLOP / 16
 )
 

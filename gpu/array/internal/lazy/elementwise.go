@@ -59,6 +59,7 @@ func (g *Graph) elementwise(op *operation, inputs ...*Tensor) *Tensor {
 	return g.elementwiseIn(new(Tensor), op, inputs...)
 }
 
+// elementwiseIn fills the zero Tensor t with an elementwise operation on broadcast inputs, and adds it to the graph.
 func (g *Graph) elementwiseIn(t *Tensor, op *operation, inputs ...*Tensor) *Tensor {
 	t.graph = g
 	t.kind = elementwise
@@ -89,20 +90,21 @@ func (t *Tensor) Apply(f kernel.Function) *Tensor {
 // Combine returns f(t, u) for a binary function of the expression kernel, with broadcasting.
 func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor { return t.CombineIn(new(Tensor), f, u) }
 
-// CombineIn is like Combine, and may keep the result in a zero Tensor that the caller has allocated.
+// CombineIn is like Combine, but may store the result in room, a zero Tensor of the caller's, to save an allocation.
 func (t *Tensor) CombineIn(room *Tensor, f kernel.Function, u *Tensor) *Tensor {
 	if t.isConstant() && u.isConstant() {
 		if x, ok := fold(f, t.op.number(), u.op.number()); ok {
 			return t.graph.Full(x, array.Broadcast(t.shape, u.shape)...)
 		}
 	}
-	if t == u { // With a single reader, t can still be fused.
+	if t == u { // Read t once and duplicate it, so that t can still be fused.
 		return t.graph.elementwiseIn(room, &operation{top.Combine(f, top), 2, 1}, t)
 	}
 	return t.graph.elementwiseIn(room, &t.graph.instructions[kernel.OpBinary+byte(f)], t, u)
 }
 
-// fold computes a binary function of two constants as the kernel would, if it can. The result then needs no operand.
+// fold computes a binary function of two constants on the host, with the bits that the kernel would give. It reports
+// false if it cannot.
 func fold(f kernel.Function, x, y float32) (result float32, ok bool) {
 	switch f {
 	case kernel.Plus:
@@ -120,7 +122,8 @@ func fold(f kernel.Function, x, y float32) (result float32, ok bool) {
 // isOrdinary reports whether x is not NaN, whose bits depend on the processor.
 func isOrdinary(x float32) bool { return !math.IsNaN(float64(x)) }
 
-// In the code of an operation, top stands for its only input, and again for a copy of it on top of that.
+// These expressions build the stack code of a unary operation. The input is already on the stack, so top is empty, and
+// again duplicates the top of the stack.
 const (
 	top   kernel.Expr = ""
 	again             = kernel.Expr(rune(kernel.OpDup))

@@ -7,7 +7,8 @@ import (
 	"idlemesh/gpu/internal/runner/array"
 )
 
-// explain adds the next step to a failure. The host reports only texts, which are part of the guest ABI.
+// explain adds advice for the user to a device error. It recognises errors by their text, because the host reports
+// nothing else, and those texts are part of the guest ABI.
 func (g *Graph) explain(err error) error {
 	if strings.Contains(err.Error(), "device memory") {
 		mebibytes := 4 * float64(array.Count(g.current)) / (1 << 20)

@@ -10,18 +10,19 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// An elementwise node whose only reader can continue its program gets no command of its own. It stays without a value,
-// and so forms a tree with the inputs that did the same. The tree's leaves are constants and nodes with values.
+// An elementwise node gets no command of its own if its only reader can include it in the reader's expression. The node
+// then stays without a value, and forms an expression tree with those of its inputs that also have none. The tree's
+// leaves are constants and nodes with values.
 
 const (
 	maxOperands = 3 // of the expression kernel
 	wordBytes   = 4
 )
 
-// A term is what the tree below a node needs of the expression kernel.
+// A term holds the resources that the expression tree below a node would need in one command of the expression kernel.
 type term struct {
 	operands           [maxOperands]*node // the distinct leaves that have values
-	count              int                // of those, which may exceed maxOperands
+	count              int                // number of those leaves, which may exceed maxOperands
 	bytes, stack, flop int
 }
 
@@ -74,12 +75,13 @@ func (n *node) fits() bool {
 		t.flop*n.len <= kernel.MaxFLOP
 }
 
-// canWait reports whether the reader of n can continue its program.
+// canWait reports whether n can stay uncomputed, to be fused into its reader's command.
 func (n *node) canWait() bool {
 	return n.unreachable && n.readers == 1 && n.fitsReader && !n.isStrided()
 }
 
-// fuse gives values to the inputs of a measured node until it fits in a command, and to the node unless it can wait.
+// fuse handles an elementwise node that has been measured. While its tree is too large for one command, fuse computes
+// the input that shrinks the tree most. It then computes the node too, unless that can be fused into its reader.
 func (g *Graph) fuse(n *node) {
 	for !n.fits() {
 		g.materialise(slices.MaxFunc(n.inputs, compareSavings))
@@ -93,7 +95,7 @@ func (g *Graph) fuse(n *node) {
 	}
 }
 
-// compareSavings orders nodes by what their reader's program would save if they had a value.
+// compareSavings orders inputs by how much their reader's expression would shrink if they were computed first.
 func compareSavings(a, b *node) int {
 	switch {
 	case !a.isFused():
@@ -136,10 +138,10 @@ func (g *Graph) express(n *node) *machine.Value {
 	}).Expand(n.shape)
 }
 
-// hasDenseOperands reports whether n needs no layout, because each operand is a single number or has all its elements
-// in row-major order.
+// hasDenseOperands reports whether the command for n needs no strides, because each operand is a single number or has
+// all the result's elements in row-major order.
 func (n *node) hasDenseOperands() bool {
-	isSpread := n.term.count > 0 && n.len > 1 // A number is computed only once, and then broadcast.
+	isSpread := n.term.count > 0 && n.len > 1 // Only scalars: compute once, then broadcast.
 	for _, operand := range n.term.operands[:n.term.count] {
 		if !operand.isDense || operand.len != n.len && operand.len != 1 {
 			return false
@@ -182,7 +184,7 @@ func (g *Graph) denseResult(n *node) *machine.Value {
 	return g.machine.Empty(array.Float32, n.shape...)
 }
 
-// consume appends the program of a part of a tree, and finishes reading its leaves.
+// consume appends the stack code for the subtree n of the expression whole, and counts the leaves as read.
 func (g *Graph) consume(program []byte, n *node, whole *term) []byte {
 	for _, input := range n.inputs {
 		if input.value == nil {

@@ -10,9 +10,12 @@
 // # Terms
 //
 //   - A node is pending until the graph runs, and resident while its result is on the device.
+//   - A handle is the *Tensor that the program holds. The graph refers to it weakly, so that it can be collected.
 //   - A reader of a node is a pending node that has it as an input.
+//   - A command is one kernel launch. The expression kernel runs a small stack program for each element.
 //   - To fuse a node is to compute it inside its reader's command, so that its result never reaches memory.
 //   - A temporary is a small result that is assumed to be unreachable. It is computed again if that was wrong.
+//   - To speculate is to treat most small results of a full graph as temporaries, which saves a garbage collection.
 //   - Words are a tensor of int32, as kernels take positions. All other tensors are float32.
 package lazy
 
@@ -28,8 +31,8 @@ import (
 )
 
 const (
-	// The graph runs once it has so many nodes, or so many elements to compute. The second limit is about a second on a
-	// CPU, which keeps a module's progress reports close to the truth.
+	// The graph runs once it has maxPendingNodes nodes, or maxPendingLen elements to compute. The second limit is about
+	// a second of work on a CPU, so a module's progress reports are never far ahead of its real work.
 	maxPendingNodes = 2048
 	maxPendingLen   = 1 << 31
 )
@@ -63,7 +66,7 @@ type Tensor struct {
 	recipe
 	// These fields are guarded by the graph's lock.
 	node    *node     // is nil if the result was taken for a temporary, and has to be computed again
-	inputs  []*Tensor // are kept only as long as that may be necessary
+	inputs  []*Tensor // kept only while the result may have to be computed again
 	room    [maxOperands]*Tensor
 	token   *runToken // of the run that has speculated on it, or nil
 	isNamed bool      // the program uses it beyond one expression, so it is no temporary
@@ -85,13 +88,14 @@ type kind uint8
 
 const (
 	general     kind = iota // by its computeFunc
-	view                    // likewise, and as a rule without a command
+	view                    // by compute too, and usually without a command
 	constant                // as part of its readers' commands
 	elementwise             // by the expression kernel, together with the inputs that are fused into it
 	joined                  // by putting its inputs one after the other
 )
 
-// A node is an operation and its result. Only its owner refers to a Tensor, so it keeps none from being collected.
+// A node is an operation and its result. Its only strong reference to a Tensor is the owner field, which is cleared
+// when the graph runs, so a node does not keep a tensor from being garbage-collected.
 type node struct {
 	recipe
 	inputs []*node
@@ -109,7 +113,8 @@ type node struct {
 	term    term           // of an elementwise node or a constant, as long as it has no value
 }
 
-// A computeFunc issues the commands of a node. It may donate its inputs, and must not refer to a Tensor.
+// A computeFunc issues the commands of a node. It may donate its inputs, which lets the machine overwrite them. It must
+// not capture a Tensor, which could then never be collected.
 type computeFunc func(m *machine.Machine, in []*machine.Value) *machine.Value
 
 // New returns an empty graph.
@@ -145,19 +150,21 @@ func (g *Graph) newTensor(k kind, shape []int) *Tensor {
 	return &Tensor{graph: g, recipe: recipe{kind: k, shape: shape, len: array.Count(shape)}}
 }
 
-// compute adds a general operation.
+// compute adds a node whose commands f issues, and returns its tensor.
 func (g *Graph) compute(shape []int, f computeFunc, inputs ...*Tensor) *Tensor {
 	return g.computeHeavy(shape, array.Count(shape), f, inputs...)
 }
 
-// computeHeavy is like compute for an operation whose work is like that of computing the given number of elements.
+// computeHeavy is like compute for an expensive operation, such as a matmul. Its work, expressed as a number of
+// elementwise results, counts towards the limit at which the graph runs.
 func (g *Graph) computeHeavy(shape []int, work int, f computeFunc, inputs ...*Tensor) *Tensor {
 	t := g.newTensor(general, shape)
 	t.compute = f
 	return g.add(t, work, inputs)
 }
 
-// add makes a new tensor pending, and returns it. An empty one becomes a constant, so that no kernel sees it.
+// add makes a new tensor pending, runs the graph if it is full, and returns the tensor. An empty tensor becomes a
+// constant instead, so that no kernel sees it.
 func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	if t.len == 0 {
 		return g.Full(0, t.shape...)
@@ -174,7 +181,7 @@ func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	return t
 }
 
-// enqueue gives a tensor a pending node, and likewise those of its inputs that have none.
+// enqueue gives a tensor a pending node. It does the same for inputs that were dropped as temporaries.
 func (g *Graph) enqueue(t *Tensor) {
 	n := g.newNode()
 	n.recipe = t.recipe
@@ -234,7 +241,7 @@ func (g *Graph) run() {
 	}
 }
 
-// forgetOperation leaves a computed node only its result.
+// forgetOperation drops a computed node's operation and inputs, and keeps only its result.
 func (n *node) forgetOperation() {
 	n.kind = general
 	n.compute = nil
@@ -243,6 +250,7 @@ func (n *node) forgetOperation() {
 	n.term = term{}
 }
 
+// evaluate issues the commands that compute n, unless n is elementwise and can be left to be fused into its reader.
 func (g *Graph) evaluate(n *node) {
 	if n.kind == elementwise && n.measure() && n.canWait() {
 		return
@@ -271,7 +279,7 @@ func (g *Graph) setValue(n *node, v *machine.Value) {
 	g.machine.Retain(v)
 }
 
-// take returns the result of n to one of its readers.
+// take returns the result of n to one of its readers, and counts that reader as finished.
 func (g *Graph) take(n *node) *machine.Value {
 	if n.kind == constant {
 		return g.machine.Express(n.op.code).Expand(n.shape)

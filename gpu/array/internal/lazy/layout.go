@@ -14,8 +14,9 @@ type layout []int
 // shortAxis is the length up to which an innermost axis wastes most of a CPU's vectors or a GPU's warps.
 const shortAxis = 16
 
-// layoutFor chooses the layout of a result. It is that of an operand of the result's shape, which then needs no copy.
-// Without one, it is row-major, except that short axes at the end move to the front.
+// layoutFor chooses the memory layout of a result. It takes the layout of an operand that has the result's shape, so
+// that this operand needs no copy. If there is no such operand, the layout is row-major, except that short trailing
+// axes move to the front.
 func layoutFor(shape []int, operands ...*machine.Value) layout {
 	for _, v := range operands {
 		if v.Compact() == v {

@@ -7,9 +7,9 @@ import (
 )
 
 // The graph learns from a weak pointer and a garbage collection whether the program still holds a tensor. In a module,
-// those cost more than computing a small tensor. The graph therefore takes some small results for temporaries, which
-// count as unreachable without asking. The handle of a temporary keeps its recipe and its inputs, so it can be computed
-// again if the program does come back to it.
+// those cost more than computing a small tensor. The graph therefore treats some small results as temporaries, which it
+// assumes to be unreachable without a collection. The handle of a temporary keeps its recipe and its inputs, so it can
+// be computed again if the program does come back to it.
 //
 // A result that is only a part of one expression is always a temporary. In a loop that fills the graph, so is every
 // result that has a reader, apart from the newest. That speculation pauses if the program turns out to keep them.
@@ -19,13 +19,14 @@ const (
 	maxUncollectedLen = 1 << 20
 	// nodeLen is the least that a node counts towards that limit, so that small tensors are collected too.
 	nodeLen = maxUncollectedLen / 1024
-	// After so many temporaries the graph collects between two runs, when it has no pending nodes to mark. Go would soon
-	// start a collection of its own, which slows every operation while it lasts.
+	// After maxTemporaries temporaries, the graph forces a garbage collection between two runs, when there are no
+	// pending nodes to mark. Go would otherwise soon start a concurrent collection, which slows every operation while
+	// it lasts.
 	maxTemporaries = 5 * maxPendingNodes / 2
 	// maxTemporaryLen limits a temporary and each of its inputs, which its handle may keep in the device's memory.
 	maxTemporaryLen = 1 << 15
 
-	// The variables of a loop are likely to be among so many of the newest nodes.
+	// The newest recentNodes nodes are exempt from speculation, because a loop's variables are likely to be among them.
 	recentNodes = maxPendingNodes / 16
 	// Speculation pauses for pausedRuns once a run has had to compute more than maxRevived results again.
 	maxRevived, pausedRuns = maxPendingNodes / 8, 32
@@ -37,17 +38,18 @@ const (
 type speculation struct {
 	revived int // temporaries since the last run
 	pause   int // in runs
-	// runs has the token of each speculative run that was still held at the last collection, and of each since.
+	// runs has a token for each speculative run that the program still held at the last collection, or that came later.
 	runs []weak.Pointer[runToken]
 	held int // at the last collection
 }
 
-// A runToken is reachable as long as a handle is that a run has speculated on. Its pointer keeps Go from combining it
-// with other small objects.
+// A runToken stands for one speculative run. Every handle that the run has treated as a temporary points to it, so it
+// is reachable as long as any of them is. The pointer field keeps Go's tiny allocator from combining it with other
+// objects, which would delay its collection.
 type runToken struct{ _ *byte }
 
-// begin decides whether a run with so many nodes may guess that its results are unreachable, without a garbage
-// collection. If so, it returns a token for the handles of those results, and otherwise nil.
+// begin decides whether a run with the given number of nodes may guess that its results are unreachable, without a
+// garbage collection. If so, it returns a token for the handles of those results, and otherwise nil.
 func (s *speculation) begin(nodes int) *runToken {
 	if s.revived > maxRevived {
 		s.pause = pausedRuns
@@ -62,7 +64,7 @@ func (s *speculation) begin(nodes int) *runToken {
 	return token
 }
 
-// review counts the runs that are still held after a collection.
+// review follows a garbage collection. It counts the speculative runs of which the program still holds some result.
 func (s *speculation) review() {
 	s.runs = slices.DeleteFunc(s.runs, func(token weak.Pointer[runToken]) bool { return token.Value() == nil })
 	s.held = len(s.runs)
@@ -84,7 +86,8 @@ func (n *node) isPartOfExpression() bool {
 	return n.kind == view || n.kind == elementwise && n.readers == 1 && n.fitsReader
 }
 
-// revive makes a former temporary pending again. It is then no temporary, so nothing is computed more than twice.
+// revive makes a temporary pending again, because the program has used it after all. It is not treated as a temporary a
+// second time, so nothing is computed more than twice.
 func (g *Graph) revive(t *Tensor) {
 	t.isNamed = true
 	t.token = nil
@@ -92,7 +95,8 @@ func (g *Graph) revive(t *Tensor) {
 	g.enqueue(t)
 }
 
-// disown drops the references to the handles of the pending nodes. It leaves each either a temporary or a weak pointer.
+// disown drops the pending nodes' strong references to their handles, so that the garbage collector can tell which
+// tensors the program still holds. Each node either becomes a temporary or keeps a weak pointer to its handle.
 func (g *Graph) disown() {
 	token := g.speculation.begin(len(g.pending))
 	for i, n := range g.pending {
@@ -115,9 +119,9 @@ func (g *Graph) disown() {
 	}
 }
 
-// findUnreachable marks the nodes that only pending ones can still read, and takes back the readers that are not needed
-// themselves. In a module the collector is deterministic, so every attempt at a task, and every check of it, issues
-// the same commands.
+// findUnreachable marks the nodes whose tensors the program has dropped, and stops counting unneeded nodes as readers.
+// In a Wasm module the garbage collector is deterministic, so every run of a task, including a check, issues the same
+// commands.
 func (g *Graph) findUnreachable() {
 	g.disown()
 	if g.uncollectedLen < maxUncollectedLen {
@@ -150,7 +154,8 @@ func (g *Graph) collect() {
 
 func (n *node) isNeeded() bool { return !n.unreachable || n.readers > 0 }
 
-// sweep forgets the unreachable results of earlier runs. Those with a pending reader are freed after it.
+// sweep forgets the unreachable results of earlier runs. A result that still has a pending reader is freed once that
+// reader has run.
 func (g *Graph) sweep() {
 	defer g.machine.Collect(g.machine.Mark())
 	g.resident = slices.DeleteFunc(g.resident, func(n *node) bool {

@@ -9,7 +9,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The methods in this file move the arguments and the results of an own kernel, whose words may hold anything.
+// The methods in this file move the arguments and results of an own kernel, a function that the module brings. Their
+// words may hold any bits, so they must never be treated as floats.
 
 // Bits returns the memory of t in row-major order.
 func (t *Tensor) Bits() Words {
@@ -80,8 +81,9 @@ func (w Words) Interleave(high Words) Words {
 	}, w.tensor, high.tensor)}
 }
 
-// Lend computes some words, and calls use with their addresses while it has exclusive use of the device. An empty one
-// has no buffer. The function may write those that come from Empty. Its error leaves the graph intact.
+// Lend computes the given tensors, and calls use with their device addresses while it has exclusive use of the device.
+// An empty tensor has a zero address. The function use may write to tensors that come from Empty. An error from it is
+// returned, and leaves the graph usable.
 func (g *Graph) Lend(all []Words, use func([]kernel.Operand) error) (err error) {
 	for _, w := range all {
 		w.Eval()

@@ -13,7 +13,7 @@ const (
 	maxTerms = 4096
 	// reduceBlock is the length of the blocks of a longer axis. Blocks keep a sum accurate, and all cores busy.
 	reduceBlock = 512
-	// productBlock is the same for the inner axis of a matmul.
+	// productBlock is the length of the blocks into which a matmul's long inner axis is split.
 	productBlock = 4096
 	// flopPerElement is the arithmetic that takes a device as long as a pass over one element in memory.
 	flopPerElement = 64
@@ -36,7 +36,8 @@ func (t *Tensor) Reduce(f kernel.Function, axis int) *Tensor {
 	return partial.Reduce(f, axis)
 }
 
-// blockLength returns a length of at most limit. It prefers a divisor of n, because a remainder can cost a copy.
+// blockLength returns the length, at most limit, of the blocks for an axis of length n. It prefers a divisor of n,
+// because a remainder can cost a copy.
 func blockLength(n, limit int) int {
 	for length := limit; length >= limit/4; length-- {
 		if n%length == 0 {
@@ -104,7 +105,7 @@ func (t *Tensor) MatMul(u *Tensor) *Tensor {
 	return t.graph.computeHeavy(shape, work, compute, t, u)
 }
 
-// MatVec is like MatMul for a vector u, and a matrix or a vector t. The result lacks the axes that they would get.
+// MatVec is like MatMul for a vector u, and a matrix or a vector t. As in NumPy, a vector adds no axis to the result.
 func (t *Tensor) MatVec(u *Tensor) *Tensor {
 	shape, depth := t.shape[:len(t.shape)-1], u.len
 	rows := array.Count(shape)

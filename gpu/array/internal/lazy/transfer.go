@@ -9,7 +9,8 @@ import (
 	"idlemesh/gpu/internal/runner/machine"
 )
 
-// maxUploadedLen limits the uploads that wait for their readers, because they take device memory at once.
+// maxUploadedLen is the number of uploaded elements after which the graph runs. An upload takes device memory at once,
+// and can be freed only after its readers have run.
 const maxUploadedLen = 1 << 23
 
 // Empty returns a tensor that the caller must fill with Write before any other use.
@@ -22,6 +23,7 @@ func (g *Graph) Input(path string, offset int64, shape []int) *Tensor {
 	return g.allocate(shape, func() *machine.Value { return g.machine.Input(path, uint64(offset), shape) })
 }
 
+// allocate returns a tensor whose device memory create allocates immediately, instead of when the graph runs.
 func (g *Graph) allocate(shape []int, create func() *machine.Value) *Tensor {
 	count := array.Count(shape)
 	if count == 0 {

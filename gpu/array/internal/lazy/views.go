@@ -89,9 +89,9 @@ func window(shape []int, axis int, strides []Stride, count int) (start int, ok b
 	return start, last-start+1 == count
 }
 
-// detached copies a view that is a tiny part of its memory. A program that keeps one element or one row of each step
-// would otherwise keep every step. It also copies a view without neighbouring elements, such as a column, which every
-// reader would otherwise have to gather.
+// detached returns the view v, or a copy of it if the view is a tiny part of its buffer. A program that keeps one row
+// of each step would otherwise keep the whole buffer of every step. It also copies a view whose elements are not
+// adjacent, such as a column, which every reader would otherwise have to gather.
 func detached(m *machine.Machine, v *machine.Value, count int) *machine.Value {
 	const leastLen, leastRatio = 8 << 10, 32
 	if v.StorageLen() < max(leastLen, leastRatio*count) && !v.IsScattered() {
@@ -120,7 +120,7 @@ func (t *Tensor) Range(axis, start, end int) *Tensor {
 	return t.Slice(axis, Stride{start, end - start, 1})
 }
 
-// Replace returns t with part in the place of t.Slice(0, strides...). It copies t only if that has another use.
+// Replace returns t with part in the place of t.Slice(0, strides...). It works in place unless t has another use.
 func (t *Tensor) Replace(strides []Stride, part *Tensor) *Tensor {
 	if part.Len() == 0 {
 		return t
@@ -138,7 +138,8 @@ func (t *Tensor) Replace(strides []Stride, part *Tensor) *Tensor {
 	}, t, part)
 }
 
-// writable returns a dense tensor with the elements of v, which a kernel may change while it reads the other value.
+// writable returns a dense tensor with the elements of v, which a kernel may overwrite while it reads other. It reuses
+// the memory of v only if other does not share that memory.
 func writable(m *machine.Machine, v, other *machine.Value) *machine.Value {
 	if v.SharesMemory(other) {
 		return m.Writable(v)

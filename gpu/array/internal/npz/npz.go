@@ -62,6 +62,7 @@ func Open(file *io.SectionReader, name string) *Member {
 	return m
 }
 
+// find returns the archive's member for the array with a name, or its only array if the name is empty.
 func find(archive *zip.Reader, name string) (found *zip.File) {
 	const maxListed = 20
 	var names []string
@@ -116,6 +117,7 @@ func (s *stream) rewind() (err error) {
 	return err
 }
 
+// ReadAt implements io.ReaderAt. It skips forward to the offset, after starting again if it is already past that.
 func (s *stream) ReadAt(data []byte, offset int64) (int, error) {
 	if s.reader == nil || offset < s.position {
 		if err := s.rewind(); err != nil {

@@ -1,9 +1,10 @@
-// Package own has the own kernels with which package array does what the kernel table cannot: arithmetic on 64 bits
-// and on unsigned integers, and bit operations.
+// Package own has the own kernels with which package array does what the kernel table cannot: arithmetic on 64 bits and
+// on unsigned integers, and bit operations.
 //
-// A marked function cannot be generic, so each one names an instance of a generic function. Operations of similar cost
-// share a kernel, because all calls of a kernel start from one estimate of its fuel. A module carries only the kernels
-// that its program refers to. The functions are pure.
+// The kernel table lists the device's built-in operations, whereas an own kernel is a Go function that a module brings.
+// It runs once for each item, like a GPU thread. It cannot be generic, so there is one for each type, which calls a
+// generic function. Operations of similar cost share a kernel, because all calls of a kernel start from one estimate of
+// its fuel. A module carries only the kernels that its program refers to. The functions are pure.
 package own
 
 import "math"
@@ -134,7 +135,7 @@ func DivideFloat64(op Op, a, b float64) float64 {
 	return quotient
 }
 
-// power takes an exponent that is not negative.
+// power returns base to an exponent, which must not be negative.
 func power[T integer](base, exponent T) T {
 	result := T(1)
 	for ; exponent > 0; exponent >>= 1 {

@@ -5,10 +5,11 @@ import "math"
 // limbBits is the width of the low limb in which package array holds a large int32.
 const limbBits = 16
 
-// joinLimbs also takes a whole int32 as the low limb, beside a high one of zero.
+// joinLimbs returns high·2^16 + low. A whole int32 may also be passed as low, with a high of zero.
 func joinLimbs(high, low float32) int32 { return int32(high)<<limbBits + int32(low) }
 
-// HighLimb takes the bits of an int32. One kernel for both limbs would be slower, because its results need copies.
+// HighLimb returns the signed upper 16 bits of an int32 that is passed as its bits. One kernel for both limbs would be
+// slower, because its two results would have to be copied apart.
 //
 //idlemesh:kernel
 func HighLimb(x uint32) float32 { return float32(int32(x) >> limbBits) }
@@ -67,7 +68,7 @@ func digit(key uint64, shift int32) float32 {
 	return float32(int32(key >> uint32(shift) & (1<<DigitBits - 1)))
 }
 
-// DigitUint32 returns a digit of a key that has the order of x.
+// DigitUint32 returns one digit, for a radix sort, of an unsigned key that sorts like x.
 //
 //idlemesh:kernel
 func DigitUint32(x uint32, shift int32) float32 { return digit(uint64(x), shift) }
@@ -78,7 +79,7 @@ func DigitInt64(x int64, shift int32) float32 { return digit(uint64(x)^1<<63, sh
 //idlemesh:kernel
 func DigitUint64(x uint64, shift int32) float32 { return digit(x, shift) }
 
-// DigitFloat64 puts NaN last, and gives both zeros one key.
+// DigitFloat64 is like DigitUint32. Its key puts NaN last, and is the same for both zeros.
 //
 //idlemesh:kernel
 func DigitFloat64(x float64, shift int32) float32 {

@@ -46,7 +46,7 @@ func Erf(x float64) float64 { return math.Erf(x) }
 //idlemesh:kernel
 func Round(x float64) float64 { return math.RoundToEven(x) }
 
-// Sign keeps NaN.
+// Sign returns -1, 0 or 1, and NaN for NaN.
 //
 //idlemesh:kernel
 func Sign(x float64) float64 {
@@ -56,7 +56,8 @@ func Sign(x float64) float64 {
 	return max(-1, min(x*math.Inf(1), 1))
 }
 
-// Log scales a subnormal number first, because the assembly that a native run may use gets its logarithm wrong.
+// Log returns the natural logarithm. It scales a subnormal number first, because outside the sandbox math.Log may use
+// assembly that gets such numbers wrong.
 //
 //idlemesh:kernel
 func Log(x float64) float64 {

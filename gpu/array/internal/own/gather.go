@@ -2,7 +2,7 @@ package own
 
 // The kernels in this file only move elements, so one serves all types of a width.
 
-// gather returns an element of two slices that count as one. It returns zero for a position outside them.
+// gather returns the element at a position of the concatenation of two slices, or zero for a position outside them.
 func gather[T integer](position int32, first, second []T) T {
 	i := int(position)
 	switch {

@@ -21,8 +21,8 @@ const (
 const (
 	// safeFloat32 is where float32 begins to round integers.
 	safeFloat32 = 1 << 24
-	// A number of shortNumberLen bytes has at most seven digits and a point, which float32 keeps about as well as it is
-	// written.
+	// A number of at most shortNumberLen bytes has at most seven digits and a point, so rounding it to float32 loses
+	// nothing worth a notice.
 	shortNumberLen = 8
 )
 

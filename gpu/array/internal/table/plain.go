@@ -6,8 +6,8 @@ import (
 )
 
 // Most rows of a large table are plain: they have only numbers such as -1.5e3, with one separator between them. This
-// file converts such a row in one pass over its bytes, for a fraction of the general path's fuel. It leaves any other
-// row to that path, so it needs to know neither the other forms nor the errors.
+// file converts such a row in one pass over its bytes, at a fraction of the general CSV parser's cost. It leaves any
+// other row to that path, so it needs to know neither the other forms nor the errors.
 
 // traits are the properties of a number that the first pass takes note of.
 type traits uint8
@@ -37,7 +37,7 @@ type plainParser struct {
 	scales [16]uint64
 }
 
-// resize prepares for rows of so many cells. The caller then sets the traits that it allows.
+// resize prepares the parser for rows of width cells. The caller then sets the traits that it allows.
 func (p *plainParser) resize(width int) {
 	if len(p.values) == width {
 		return
@@ -68,15 +68,17 @@ func leadingDigits(word uint64) (n int, digits uint64) {
 	return n, word << half << half
 }
 
-// valueOf returns the number whose eight digits are the bytes of a word. It joins them in pairs, three times.
+// valueOf returns the number whose eight decimal digits are the bytes of a word. It combines adjacent digits, then
+// pairs, then groups of four, all within the word (SWAR).
 func valueOf(digits uint64) uint64 {
 	pairs := digits * (10<<8 + 1) >> 8 & 0x00ff_00ff_00ff_00ff
 	fours := pairs * (100<<16 + 1) >> 16 & 0x0000_ffff_0000_ffff
 	return fours * (10000<<32 + 1) >> 32
 }
 
-// parse returns the bytes of the plain row at the start of a text, or zero. The text must have a line feed, and
-// wordSize bytes after that. The signs and lengths of numbers are unpredictable, so parse avoids branching on them.
+// parse converts the plain row at the start of a text, and returns its length in bytes, or zero if it is not plain. The
+// text must have a line feed, and wordSize bytes after that. The signs and lengths of numbers are unpredictable, so
+// parse avoids branching on them.
 func (p *plainParser) parse(text []byte, separator byte) int {
 	at, last, onlyChecks := 0, len(p.allowed)-1, p.onlyChecks
 	for column, allowed := range p.allowed {
@@ -148,8 +150,8 @@ func traitsOf(found traits, mantissa uint64, size int) traits {
 	return found
 }
 
-// parseExponent returns the value and the bytes of an exponent with a sign and two digits, as printf writes it. Its
-// size is zero for any other.
+// parseExponent returns the value and the length in bytes of an exponent with a sign and two digits, as printf writes
+// it. The length is zero for an exponent of any other form.
 func parseExponent(text []byte) (power, size int) {
 	const printed = len("+00")
 	if len(text) <= printed || text[1]-'0' > 9 || text[2]-'0' > 9 {

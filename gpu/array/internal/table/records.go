@@ -42,6 +42,7 @@ func (t *tally) add(count, line int) {
 	t.count += count
 }
 
+// newRecordReader opens a file as text, skips its preamble, and detects its separator unless the preamble names one.
 func newRecordReader(file *io.SectionReader) *recordReader {
 	r := &recordReader{}
 	r.limit = io.LimitedReader{R: openText(file), N: math.MaxInt64}
@@ -54,7 +55,7 @@ func newRecordReader(file *io.SectionReader) *recordReader {
 	r.csv.Comma = r.separator
 	r.csv.FieldsPerRecord = -1
 	r.csv.ReuseRecord = true
-	r.csv.TrimLeadingSpace = r.separator != '\t' // It would join the tabs around an empty cell.
+	r.csv.TrimLeadingSpace = r.separator != '\t' // Trimming tabs would swallow an empty cell.
 	return r
 }
 

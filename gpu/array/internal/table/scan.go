@@ -102,6 +102,8 @@ func countsUp(cells []string) bool {
 	return true
 }
 
+// readHeader takes the first row as the column names, and selects the named column if there is one. Otherwise it skips
+// a first column without a name, which pandas writes for its index.
 func (s *scanner) readHeader(cells []string, name string) {
 	const maxListed = 20
 	s.hasHeader = true
@@ -122,6 +124,7 @@ func (s *scanner) readHeader(cells []string, name string) {
 	}
 }
 
+// addRow checks that a row is as long as the others, and examines each of its cells that will be read.
 func (s *scanner) addRow(cells []string) {
 	line := s.records.line
 	s.rows++
@@ -176,6 +179,8 @@ func (s *scanner) refuseLengths(short, long rowLength) {
 		"and remove titles and notes", short.line, short.cells, long.line, long.cells, s.records.separator)
 }
 
+// addCell refuses a cell that is not a number. Otherwise it records in the cell's column whether the value is missing,
+// has decimals, or would be changed by rounding to a float.
 func (s *scanner) addCell(e example) {
 	c := &s.columns[e.column]
 	kind, value := parseCell(e.cell)
@@ -208,6 +213,8 @@ func (s *scanner) addCell(e example) {
 	}
 }
 
+// addDecimalMark remembers the first number with a point and the first with a comma, and whether any mark is clearly
+// not a thousands separator.
 func (s *scanner) addDecimalMark(e example) {
 	mark := strings.IndexByte(e.cell, '.')
 	first := &s.point
@@ -224,8 +231,9 @@ func (s *scanner) addDecimalMark(e example) {
 	s.isMarkCertain = s.isMarkCertain || !mayBeThousands(e.cell, mark)
 }
 
-// checkDecimalMark aborts if a mark may separate thousands. For a point that is only suspected between semicolons,
-// which spreadsheets write where the comma is the decimal mark.
+// checkDecimalMark aborts if the file mixes points and commas, or if its mark could be a thousands separator. A point
+// is suspected of that only in a file that separates cells with semicolons, as spreadsheets do where the comma is the
+// decimal mark.
 func (s *scanner) checkDecimalMark() {
 	if s.point.line > 0 && s.comma.line > 0 {
 		abort.Errorf("%v has a point, but %v has a comma; use one decimal mark, and no thousands separators",

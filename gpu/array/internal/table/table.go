@@ -58,7 +58,8 @@ func (t *Table) Integers(start int, dst []int64) {
 	})
 }
 
-// readCells starts again from the top of the file if it has passed the first cell.
+// readCells fills dst with the cells from the position start on. If the reader is already past that position, it starts
+// again from the top of the file.
 func readCells[T int64 | float64](t *Table, start int, dst []T, parse func(cell string) T) {
 	width := t.end - t.start
 	if t.records == nil || start < t.rowEnd-width {
@@ -104,14 +105,14 @@ func (t *Table) nextRow() {
 	}
 }
 
-// floatLimits holds the first cell that meets each limit of a float type.
+// floatLimits records the first cells that a float type cannot hold, for the messages of CheckFloats.
 type floatLimits struct {
 	inexact32, inexact64 example // in a column of integers
 	overflow32           example
 	rounded32            bool
 }
 
-// An example is a cell for a message. The zero value stands for none.
+// An example is a cell with its position, to be quoted in a message. The zero value stands for none.
 type example struct {
 	line, column int
 	cell         string
