@@ -1,7 +1,8 @@
 // Package emit writes the program of an own kernel as OpenCL C or as PTX.
 //
-// The text consists of this package's own words and of numbers. No name or other text of the tenant's is in it, and the
-// program's constants are in a buffer. The functions are safe for concurrent use.
+// An own kernel is a function that a tenant's module brings; see package ir. The text consists of this package's own
+// words and of numbers. No name or other text of the tenant's is in it, and the program's constants are in a buffer.
+// The functions are safe for concurrent use.
 package emit
 
 import (
@@ -15,7 +16,8 @@ const EntryPoint = "own_kernel"
 
 // Parameters is the last argument of the entry point.
 type Parameters struct {
-	// Offsets holds those of the operands in bytes. Only OpenCL uses them, because it cannot pass an address.
+	// Offsets holds the byte offset of each operand in its buffer. Only OpenCL uses them, because it cannot pass an
+	// address.
 	Offsets      [4]uint64
 	First, Items uint32
 	Uniforms     [ir.FirstArgument]uint32

@@ -10,8 +10,9 @@ import (
 // OpenCLExtensions lists what a device needs for the text of OpenCL.
 const OpenCLExtensions = "cl_khr_fp64 cl_khr_int64_base_atomics cl_khr_int64_extended_atomics"
 
-// The driver's functions for rounding are not used, because PoCL's rint has undefined behaviour for large numbers.
-// Adding a number whose last digit is 1 rounds to an integer instead.
+// openCLRounding defines the rounding functions. The driver's own are not used, because PoCL's rint has undefined
+// behaviour for large numbers. These instead add a number so large that its last bit is worth 1, which rounds to an
+// integer.
 const openCLRounding = `
 %[1]s signed_%[1]s(%[1]s x, %[1]s sign) { return as_%[1]s(as_%[2]s(x) & ~%[3]s | as_%[2]s(sign) & %[3]s); }
 %[1]s nearest_%[1]s(%[1]s x) {
@@ -39,7 +40,8 @@ volatile global ulong *report = (volatile global ulong *)(results + p.offsets[3]
 volatile global long *cells = (volatile global long *)(report + 2);
 `
 
-// A word of the report only grows, so a plain read spares most items the atomic operation.
+// openCLEnd ends the kernel and updates the report. Each word of the report only grows, so a plain read lets most items
+// skip the atomic operation.
 const openCLEnd = `stop:;
 ulong entry = upsample(~item, fault);
 if (report[0] < entry) atom_max(report, entry);
@@ -111,6 +113,7 @@ func (w *openCLWriter) signed(r ir.Reg) string {
 
 func (w *openCLWriter) bits(r ir.Reg) string { return as(w.program.TypeOf(r).Integer(), w.value(r)) }
 
+// condition returns the C expression for a condition.
 func (w *openCLWriter) condition(c ir.Cond) string {
 	if c.Test == ir.Always {
 		return "1"
@@ -126,6 +129,7 @@ func (w *openCLWriter) condition(c ir.Cond) string {
 	return fmt.Sprintf("%s %s %s", x, operator, y)
 }
 
+// instruction writes the C statement for one instruction.
 func (w *openCLWriter) instruction(in *ir.Instr) {
 	switch in.Op {
 	case ir.EndLoop:
@@ -176,6 +180,7 @@ func join(t ir.Type, parts ...string) string {
 	return as(t, fmt.Sprintf("(%s)%s", cType(t.Integer()), bits))
 }
 
+// expression returns the C expression for the result of an instruction.
 func (w *openCLWriter) expression(in *ir.Instr) string {
 	t, x := w.program.TypeOf(in.Dst), w.value(in.A)
 	switch in.Op {
@@ -221,6 +226,7 @@ func cOperator(op ir.Op) string {
 	}[op]
 }
 
+// integerFunction returns the expression for an integer operation that has no C operator.
 func (w *openCLWriter) integerFunction(in *ir.Instr) string {
 	x, y := w.value(in.A), w.value(in.B)
 	switch in.Op {
@@ -236,6 +242,8 @@ func (w *openCLWriter) integerFunction(in *ir.Instr) string {
 	return fmt.Sprintf("popcount(%s)", x)
 }
 
+// floatFunction returns the expression for a float operation that has no C operator, with Wasm's rules for NaN and
+// zeros.
 func (w *openCLWriter) floatFunction(in *ir.Instr) string {
 	t, x, y := w.program.TypeOf(in.Dst), w.value(in.A), w.value(in.B)
 	mask := func(bits uint64) string { return cConstant(t.Integer(), bits) }

@@ -137,6 +137,7 @@ func (w *ptxWriter) guard(c ir.Cond) string {
 	return "@%p "
 }
 
+// instruction writes the PTX for one instruction.
 func (w *ptxWriter) instruction(in *ir.Instr) {
 	dst, t := w.names[in.Dst], w.program.TypeOf(in.Dst)
 	switch in.Op {
@@ -209,6 +210,7 @@ func (w *ptxWriter) load(dst ir.Reg, space string, size int) {
 	w.op("mov.b64", w.names[dst], "{%t0, %t1}")
 }
 
+// access writes a load or a store, in the address space of its window.
 func (w *ptxWriter) access(in *ir.Instr) {
 	window := [...]string{ir.Constants: "%constants", ir.Stack: "%stack", ir.Row: "%row", ir.Inputs: "%inputs"}[in.Window]
 	space := ".global"

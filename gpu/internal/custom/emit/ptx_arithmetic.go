@@ -20,6 +20,7 @@ func (w *ptxWriter) convert(in *ir.Instr) {
 	w.op("cvt"+rounding+suffix(kind, to)+suffix(kind, from), w.names[in.Dst], w.value(in.A))
 }
 
+// integer writes an operation on integers.
 func (w *ptxWriter) integer(in *ir.Instr) {
 	t, dst := w.program.TypeOf(in.Dst), w.names[in.Dst]
 	switch in.Op {
@@ -63,6 +64,7 @@ func (w *ptxWriter) shift(in *ir.Instr) {
 	}
 }
 
+// countBits writes Clz, Ctz or Popcnt.
 func (w *ptxWriter) countBits(in *ir.Instr) {
 	t, x := w.program.TypeOf(in.Dst), w.bits(in.A)
 	if in.Op == ir.Ctz { // The trailing zeros are the only bits that are set in ^x & (x-1).
@@ -80,6 +82,7 @@ func (w *ptxWriter) countBits(in *ir.Instr) {
 	w.op(forWidth(t, "mov.b32", "cvt.u64.u32"), w.names[in.Dst], "%t2")
 }
 
+// float writes an operation on floats, with explicit rounding.
 func (w *ptxWriter) float(in *ir.Instr) {
 	t, dst, x := w.program.TypeOf(in.Dst), w.names[in.Dst], w.value(in.A)
 	float, untyped := suffix("f", t), suffix("b", t)

@@ -102,8 +102,9 @@ func (b *Builder) Compute(t Type, in Instr) Reg {
 	return b.available[key]
 }
 
-// canHoist reports whether in is cheap, is safe without the checks before it, and reads only what the prologue has.
-// Other instructions stay in their place, because their fuel is paid only if they are reached.
+// canHoist reports whether an instruction may move to the prologue: it is cheap, it is safe without the checks before
+// it, and it reads only registers that the prologue has. Expensive instructions stay in place, because an item pays
+// their fuel only if it reaches them.
 func (b *Builder) canHoist(in *Instr) bool {
 	const maxPrologue = 96
 	switch in.Op {
@@ -154,7 +155,8 @@ func (b *Builder) Compare(test Test, x Reg, bits uint64) Cond {
 	return Cond{Test: test, X: x, Y: b.Const(b.TypeOf(x), bits)}
 }
 
-// NonZero returns the condition that an integer is not zero. If x is the outcome of a comparison, that is the result.
+// NonZero returns the condition that the integer x is not zero. If x is the 0 or 1 of a comparison, it returns that
+// comparison's condition.
 func (b *Builder) NonZero(x Reg) Cond {
 	in := b.Definition(x)
 	if t := b.TypeOf(x); in.Op == Select && in.A == b.Const(t, 1) && in.B == b.Const(t, 0) {
@@ -206,7 +208,8 @@ func (b *Builder) JumpIf(c Cond, label uint32) {
 	}
 }
 
-// Place puts the target of forward jumps here. The results that one of those jumps may skip are no longer reused.
+// Place puts a label, the target of forward jumps, at the end of the code. Results that one of those jumps may skip do
+// not dominate the label, so they are no longer reused.
 func (b *Builder) Place(label uint32) {
 	first := b.firstJump[label]
 	if first < 0 {

@@ -5,7 +5,8 @@ import (
 	"math/bits"
 )
 
-// CanonicalNaN returns the bits of the only NaN that an operation on the float type t can be seen to compute.
+// CanonicalNaN returns the bits of the canonical NaN of the float type t. Every NaN that a kernel computes has these
+// bits wherever they can be observed.
 func CanonicalNaN(t Type) uint64 {
 	if t == F32 {
 		return 0x7fc00000
@@ -123,6 +124,7 @@ func evaluateFloat(op Op, t Type, a, b uint64) uint64 {
 	return t.Round(x)
 }
 
+// evaluateInteger is Evaluate for an operation on integers of type t.
 func evaluateInteger(op Op, t Type, a, b uint64) uint64 {
 	width := uint64(t.Bits())
 	count := b & (width - 1)
@@ -161,7 +163,7 @@ func evaluateInteger(op Op, t Type, a, b uint64) uint64 {
 
 func divide(op Op, t Type, a, b uint64) uint64 {
 	switch {
-	case b == 0: // Constant folding also sees the divisions that follow a certain fault.
+	case b == 0: // Constant folding reaches this in dead code, after the check that faults.
 		return 0
 	case op == Div:
 		return uint64(t.Signed(a) / t.Signed(b))

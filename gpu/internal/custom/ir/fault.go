@@ -30,7 +30,8 @@ func (f Fault) Site() int { return int(f >> 8) }
 
 // A Report sums up the items of a command. Each field is a maximum, so the order of the items does not matter.
 type Report struct {
-	// FirstFault is zero, or holds the complement of an item's number above that item's Fault.
+	// FirstFault is zero if no item has faulted. Otherwise its high half is the complement of the item's number, so
+	// that the maximum selects the first item, and its low half is that item's Fault.
 	FirstFault uint64
 	// MostFuel is the most fuel that a finished item has used.
 	MostFuel uint64

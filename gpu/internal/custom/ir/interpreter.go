@@ -15,8 +15,8 @@ type Batch struct {
 // An Interpreter runs a program on any CPU, and defines what the other back ends must compute. It is not safe for
 // concurrent use.
 type Interpreter struct {
-	// FetchInputs returns the inputs from an offset on, which are at least the 8 bytes or all that remain. Nil means
-	// that Batch.Inputs has them.
+	// FetchInputs returns the inputs from an offset on: at least 8 bytes, or all that remain. If it is nil, the inputs
+	// are in Batch.Inputs.
 	FetchInputs func(offset uint32) []byte
 
 	program *Program
@@ -51,6 +51,7 @@ func (m *Interpreter) Run(b Batch) {
 	}
 }
 
+// runItem interprets the program for one item, until it returns or faults.
 func (m *Interpreter) runItem(item uint32, b *Batch) {
 	p, v := m.program, m.values
 	for pc := 0; ; pc++ {
@@ -111,7 +112,7 @@ func (m *Interpreter) memory(in *Instr) []byte {
 	return window[start : start+uint64(in.Size) : len(window)]
 }
 
-// Combine returns what a cell of the list Sums, Minima or Maxima holds after it has taken in a value.
+// Combine returns a cell's new value after value has been accumulated into it. The list is Sums, Minima or Maxima.
 func Combine(list uint32, cell, value int64) int64 {
 	switch list {
 	case Minima:

@@ -8,6 +8,8 @@
 //
 //   - An own kernel is a function that a module brings. An item is one run of it, like a thread in CUDA.
 //   - An item's row is the memory that receives its result.
+//   - A command is one launch of a kernel for many items. A uniform is a value that all its items share.
+//   - A cell is an integer to which all items can add, or of which they take the minimum or maximum.
 //   - A window is one of the ranges of memory that an item can address.
 //   - A fault is the end of an item by a failed check, like a trap in Wasm. Its site is the instruction that failed.
 //   - Fuel counts the instructions of an item, and bounds its loops.
@@ -109,7 +111,7 @@ const (
 	Select     // Dst is A if the condition holds, and otherwise B.
 	Load       // Dst is the Size bytes at A+Imm of the Window, extended with zeros.
 	Store      // The Size bytes at A+Imm of the Window become the low bytes of B.
-	Accumulate // Cell A takes in the I64 B. Imm is Sums, Minima or Maxima, and A counts from the first sum.
+	Accumulate // Combines the I64 B into cell A of all lists, as Imm says: Sums, Minima or Maxima.
 	Label      // Imm numbers the label.
 	Loop       // A Loop is a Label that is the target of backward jumps. Those all precede its EndLoop.
 	EndLoop    // An EndLoop does nothing.
@@ -174,7 +176,7 @@ const (
 	RowSize    = iota // in bytes
 	InputsSize        // in bytes
 	FuelLimit
-	Sums // the number of such cells, as for Minima and Maxima
+	Sums // the number of cells that sum; Minima and Maxima count theirs likewise
 	Minima
 	Maxima
 	FirstArgument

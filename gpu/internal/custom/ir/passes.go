@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// A flow holds for each register those to which a property spreads from it.
+// A flow is a dataflow graph. For each register, it lists the registers to which a property propagates from that one.
 type flow [][]Reg
 
 // spread marks every register that the flow reaches from a marked one.
@@ -42,8 +42,9 @@ func (p *Program) removeDeadCode() {
 	p.Code = slices.DeleteFunc(p.Code, func(in Instr) bool { return !isNeeded[in.Dst] })
 }
 
-// canonicalizeNaNs gives the program the results that it would have if every computed NaN were made canonical at once.
-// It does so only where the bits of a float can be observed, which is rarely inside a chain of arithmetic.
+// canonicalizeNaNs makes NaN results deterministic, because devices differ in the bits of the NaNs that they compute.
+// The program behaves as if every computed NaN were replaced by the canonical one at once. To save time, the
+// replacement is inserted only where a float's bits can be observed, and not within a chain of arithmetic.
 func (p *Program) canonicalizeNaNs() {
 	keepsBits := p.findKeptBits()
 	isObserved, copiedFrom := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
@@ -72,7 +73,8 @@ func (p *Program) canonicalizeNaNs() {
 	p.Code = code
 }
 
-// findKeptBits reports for each register whether it can hold a NaN that no arithmetic has made, whose bits must stay.
+// findKeptBits reports for each register whether it can hold a NaN that did not come from arithmetic, such as one
+// loaded from memory. The bits of such a NaN must be preserved.
 func (p *Program) findKeptBits() []bool {
 	keepsBits, copiedTo := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
 	for r, register := range p.Registers {
@@ -107,7 +109,8 @@ func (p *Program) copiedFloats(in *Instr) []*Reg {
 	return nil
 }
 
-// copyOf returns the float that gets the bits of copiedFloats. It is zero if they go to memory or to an integer.
+// copyOf returns the float register to which an instruction copies the bits of its copiedFloats. It returns zero if the
+// bits go to memory or to an integer.
 func (p *Program) copyOf(in *Instr) Reg {
 	if p.TypeOf(in.Dst).IsFloat() {
 		return in.Dst

@@ -2,7 +2,8 @@ package ir
 
 import "math/bits"
 
-// simplify returns a register that already has the result of in, or zero. In that case it may have made in cheaper.
+// simplify folds constants and applies algebraic identities. It returns a register that already holds the result of in,
+// or zero if in must still be emitted, possibly after being rewritten to a cheaper form.
 func (b *Builder) simplify(t Type, in *Instr) Reg {
 	switch in.Op {
 	case Item, Uniform:
@@ -75,7 +76,8 @@ func (b *Builder) simplifyWithConstant(t Type, in *Instr, c uint64) Reg {
 	return 0
 }
 
-// lowZerosOf returns a number of low bits that are zero in the result of in. It spares checks of alignment.
+// lowZerosOf returns how many low bits are known to be zero in the result of in, so that checks of alignment can be
+// omitted.
 func (b *Builder) lowZerosOf(t Type, in Instr) (n int) {
 	if t.IsFloat() || b.TypeOf(in.A).IsFloat() {
 		return 0

@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/internal/custom/ir"
 )
 
-// An interval is the part of the code in which a variable needs its place. Instruction i reads at position 2i, and
-// writes at 2i+1, so a result can take the register of an operand that dies there.
+// An interval is a variable's live range. Instruction i reads at position 2i, and writes at 2i+1, so a result can take
+// the register of an operand that dies there.
 type interval struct {
 	start, end int
 	uses       float64  // weighted by the depth of loops

@@ -2,6 +2,7 @@ package native
 
 import "idlemesh/gpu/internal/custom/ir"
 
+// integer emits an integer operation that leaves its result in dst.
 func (g *generator) integer(in *ir.Instr, dst register) {
 	t, x := g.program.TypeOf(in.Dst), g.read(in.A, spareA)
 	switch y := g.program.Registers[in.B]; {
@@ -24,6 +25,7 @@ func (g *generator) integer(in *ir.Instr, dst register) {
 	}
 }
 
+// twoIntegers emits dst = x op y. Arm64 has no remainder and no left rotation, so each takes two instructions.
 func (g *generator) twoIntegers(op ir.Op, t ir.Type, dst, x, y register) {
 	instruction := sized([...]opcode{
 		ir.Add: opAdd, ir.Sub: opSub, ir.Mul: opMultiply, ir.Div: opDivide, ir.DivU: opDivideU, ir.Rem: opDivide,
@@ -42,6 +44,7 @@ func (g *generator) twoIntegers(op ir.Op, t ir.Type, dst, x, y register) {
 	}
 }
 
+// float emits a floating-point operation that leaves its result in dst.
 func (g *generator) float(in *ir.Instr, dst register) {
 	t, x := g.program.TypeOf(in.Dst), g.read(in.A, spareA)
 	if in.Op == ir.Canonical {
@@ -61,6 +64,7 @@ func (g *generator) float(in *ir.Instr, dst register) {
 	}[in.Op], t), dst, x, y)
 }
 
+// convert emits a conversion between two types that leaves its result in dst.
 func (g *generator) convert(in *ir.Instr, dst register) {
 	to, from, x := g.program.TypeOf(in.Dst), g.program.TypeOf(in.A), g.read(in.A, spareA)
 	between := func(op opcode) { g.op(sized(sized(op, to), from), dst, x, 0) }

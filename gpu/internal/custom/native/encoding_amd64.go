@@ -83,7 +83,7 @@ const (
 type vexOp uint32
 
 const (
-	vexPacked vexOp = 0x000100 // The opcode of one of these three is added to it.
+	vexPacked vexOp = 0x000100 // Add a base opcode such as vexAdd to one of these three prefixes.
 	vexSingle vexOp = 0x020100
 	vexDouble vexOp = 0x030100
 

@@ -67,7 +67,7 @@ const (
 	opReturn        opcode = 0xd65f03c0
 	opStoreAtOffset opcode = 0x39000000
 	opStoreAtIndex  opcode = 0x38206800
-	loads           opcode = 1 << 22 // These two bits change the two stores.
+	loads           opcode = 1 << 22 // These bits turn a store into a load, or into its float form.
 	movesFloat      opcode = 1 << 26
 
 	opFloatMul     opcode = 0x1e200800
@@ -120,7 +120,8 @@ func (a *assembler) loadImm(r register, value uint32) {
 	}
 }
 
-// transfer loads or stores r. Its kind has the logarithm of the size in its top two bits, and loads and movesFloat.
+// transfer emits a load or a store of r at base + offset. The top two bits of kind hold log2 of the size, and the bits
+// loads and movesFloat select the direction and the register file.
 func (a *assembler) transfer(kind opcode, r, base register, offset uint32) {
 	if scale := kind >> 30; offset&(1<<scale-1) == 0 && offset>>scale <= maxImm {
 		a.opImm(opStoreAtOffset|kind, r, base, uint64(offset>>scale))

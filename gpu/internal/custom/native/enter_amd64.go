@@ -2,7 +2,8 @@ package native
 
 import "golang.org/x/sys/cpu"
 
-// canExecute reports whether the CPU has the instructions of generate. Every CPU with these also has LZCNT.
+// canExecute reports whether the CPU has the extensions that the generated code uses. LZCNT is not tested, because
+// every CPU with the others has it.
 func canExecute() bool {
 	return cpu.X86.HasAVX2 && cpu.X86.HasBMI1 && cpu.X86.HasBMI2 && cpu.X86.HasPOPCNT
 }

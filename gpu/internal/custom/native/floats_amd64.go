@@ -26,6 +26,7 @@ func scalar(t ir.Type) vexOp {
 	return vexDouble
 }
 
+// float emits a scalar floating-point operation that leaves its result in dst.
 func (g *generator) float(in *ir.Instr, dst register) {
 	t, x := g.program.TypeOf(in.Dst), g.read(in.A, xmmA)
 	switch in.Op {
@@ -56,7 +57,8 @@ func (g *generator) float(in *ir.Instr, dst register) {
 	}
 }
 
-// extreme emits Min or Max. The CPU returns the second operand for two zeros and for a NaN, so it tries both orders.
+// extreme emits Min or Max with Wasm's rules for NaN and signed zeros. The x86 instructions return their second operand
+// for two zeros or a NaN, so extreme computes both operand orders and merges the results.
 func (g *generator) extreme(in *ir.Instr, dst, x register) {
 	t, y := g.program.TypeOf(in.Dst), g.locate(in.B)
 	op, merge := scalar(t)+vexMin, vexOr
@@ -117,6 +119,7 @@ func (g *generator) compareFloats(c ir.Cond) conditionCode {
 	return aboveOrEqual
 }
 
+// convert emits a conversion between two types that leaves its result in dst.
 func (g *generator) convert(in *ir.Instr, dst register) {
 	to, from := g.program.TypeOf(in.Dst), g.program.TypeOf(in.A)
 	source := g.locate(in.A)

@@ -104,7 +104,8 @@ func (g *generator) read(r ir.Reg, spare register) register {
 	return spare
 }
 
-// target returns the register in which to compute r, which write then saves if necessary.
+// target returns the machine register in which to compute r. If r is spilled, that is a scratch register, which write
+// then stores.
 func (g *generator) target(r ir.Reg) register {
 	switch reg, ok := g.registers[r]; {
 	case ok:
@@ -127,6 +128,7 @@ func (g *generator) write(r ir.Reg, from register) {
 	}
 }
 
+// instruction emits the machine code for instruction i of the program.
 func (g *generator) instruction(i int) {
 	switch in := &g.program.Code[i]; in.Op {
 	case ir.EndLoop:
@@ -194,6 +196,7 @@ func (g *generator) condition(c ir.Cond) conditionCode {
 	return cc ^ conditionCode(bit(c.Negated))
 }
 
+// choose emits a Select into dst: as a blend or a conditional move where possible, and otherwise with a jump.
 func (g *generator) choose(in *ir.Instr, dst register) {
 	if t := g.program.TypeOf(in.Dst); t.IsFloat() && g.program.TypeOf(in.Cond.X) == t {
 		g.blend(in, dst)
@@ -214,7 +217,7 @@ func (g *generator) choose(in *ir.Instr, dst register) {
 	g.place(done)
 }
 
-// combine makes a cell in memory take in RDX.
+// combine accumulates RDX into a 64-bit cell in memory, as a sum, a minimum or a maximum according to list.
 func (g *generator) combine(list uint32, cell operand) {
 	if list == ir.Sums {
 		g.op(opAddTo, true, rdx, cell)
@@ -262,6 +265,7 @@ func (g *generator) loadWindow(in *ir.Instr, dst register) {
 	}
 }
 
+// store emits a store of in.B, with a width of in.Size bytes.
 func (g *generator) store(in *ir.Instr) {
 	at := g.address(in)
 	if g.isFloat(in.B) {

@@ -22,6 +22,7 @@ func generate(p *ir.Program) (code, frame []byte) {
 	return code, frame
 }
 
+// generateWith implements generate. If isLarge is set, it assumes that a conditional branch may not reach its target.
 func generateWith(p *ir.Program, isLarge bool) (code, frame []byte) {
 	var general, vector []register
 	for r := spareC + 1; r < 32; r++ {
@@ -94,7 +95,8 @@ func (g *generator) read(r ir.Reg, spare register) register {
 	return spare
 }
 
-// target returns the register in which to compute r, which write then saves if necessary.
+// target returns the machine register in which to compute r. If r is spilled, that is a scratch register, which write
+// then stores.
 func (g *generator) target(r ir.Reg) register {
 	if reg, ok := g.registers[r]; ok {
 		return reg
@@ -115,6 +117,7 @@ func (g *generator) write(r ir.Reg, from register) {
 	}
 }
 
+// instruction emits the machine code for instruction i of the program.
 func (g *generator) instruction(i int) {
 	switch in := &g.program.Code[i]; in.Op {
 	case ir.EndLoop:
@@ -143,6 +146,7 @@ func (g *generator) instruction(i int) {
 	}
 }
 
+// compute emits an instruction that has a result, and leaves the result in dst.
 func (g *generator) compute(in *ir.Instr, dst register) {
 	switch t := g.program.TypeOf(in.Dst); {
 	case in.Op == ir.Item:
@@ -192,7 +196,7 @@ func (g *generator) choose(t ir.Type, cc conditionCode, dst, chosen, otherwise r
 	g.op(sized(op, t)|opcode(cc)<<12, dst, chosen, otherwise)
 }
 
-// combine makes a cell in memory take in a value.
+// combine accumulates a value into a 64-bit cell in memory, as a sum, a minimum or a maximum according to list.
 func (g *generator) combine(list uint32, value, base register, offset uint32) {
 	g.transfer(kindOf(ir.I64, 8)|loads, spareA, base, offset)
 	if list == ir.Sums {

@@ -69,6 +69,7 @@ func (g *generator) shift(in *ir.Instr, dst register) {
 	g.op(opShiftByCL, g.isWide(in.Dst), kind, inRegister(dst))
 }
 
+// divide emits an integer division or remainder, and returns the register of the result, which is RAX or RDX.
 func (g *generator) divide(in *ir.Instr) register {
 	const unsignedKind, signedKind, extendRAX = 6, 7, 0x99
 	wide := g.isWide(in.Dst)

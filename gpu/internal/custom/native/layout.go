@@ -16,7 +16,7 @@ type layout struct {
 	isVector  []bool // whether each variable belongs in a vector register
 
 	frame     []byte         // its initial contents
-	stack     int            // the offset of that window in the frame
+	stack     int            // the offset of the item's stack in the frame
 	spills    map[ir.Reg]int // offsets in the frame
 	constants map[uint64]int // offsets in the frame, by the constants' bits
 }

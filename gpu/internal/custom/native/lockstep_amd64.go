@@ -7,8 +7,8 @@ import (
 )
 
 // A lockstepGenerator translates a program for several items at once, with one in each lane of the AVX2 registers. The
-// code gives up when the items disagree on a jump, or when one faults. A value that is the same for all items therefore
-// stays so, and takes one general register.
+// code gives up when the items disagree on a jump, or when one faults. Control flow is therefore uniform, so a value
+// that does not depend on the item needs only one general register.
 //
 // The lanes' stacks are interleaved word by word, so an access at one address takes one instruction.
 type lockstepGenerator struct {
@@ -34,6 +34,8 @@ func generateLockstep(p *ir.Program) (code, frame []byte) {
 	return nil, nil
 }
 
+// translateLockstep generates the code that runs Lanes items at once. isVarying says which of the program's registers
+// may differ between items, and so need a vector register.
 func translateLockstep(p *ir.Program, isVarying []bool) (code, frame []byte) {
 	g := &lockstepGenerator{standIns: ir.Reg(len(p.Registers)), vectors: map[splat]int{}}
 	extended := *p
@@ -72,7 +74,7 @@ func touchesLanes(in *ir.Instr, isVarying []bool) bool {
 func allowsLockstep(p *ir.Program, isVarying []bool) bool {
 	return !slices.ContainsFunc(p.Code, func(in ir.Instr) bool {
 		switch in.Op {
-		case ir.Accumulate: // The items could not start again.
+		case ir.Accumulate: // Accumulating cannot be undone if the items have to start again.
 			return true
 		case ir.Return:
 			return isVarying[in.A]
@@ -83,8 +85,11 @@ func allowsLockstep(p *ir.Program, isVarying []bool) bool {
 	})
 }
 
+// gainsFromLockstep estimates whether lockstep code would be faster than running the items one by one. It weights each
+// instruction by its loop depth.
 func gainsFromLockstep(p *ir.Program, isVarying []bool) bool {
-	// These are about the machine instructions for one instruction on vectors, and for one that takes each lane in turn.
+	// The costs approximate the machine instructions for one IR instruction in vector form, and for one that is run
+	// lane by lane.
 	const vectorCost, eachLaneCost, loopWeight = 2, 5 * Lanes, 8
 	weight, saving := 1.0, 0.0
 	for i := range p.Code {
@@ -112,6 +117,8 @@ func clearsWords(p *ir.Program, in *ir.Instr) bool {
 	return in.Op == ir.Store && in.Size == 8 && p.Registers[in.B].IsConst && p.Registers[in.B].Bits == 0
 }
 
+// anyInstruction emits instruction i in the cheapest form that is correct: once for all lanes, as a vector instruction,
+// or lane by lane.
 func (g *lockstepGenerator) anyInstruction(i int) {
 	switch in := &g.program.Code[i]; {
 	case !touchesLanes(in, g.isVector):
@@ -139,7 +146,7 @@ func (g *lockstepGenerator) stackWords(in *ir.Instr) operand {
 	return at
 }
 
-// branch jumps if the condition holds in all lanes, and goes on if it holds in none.
+// branch jumps if the condition holds in all lanes, and falls through if it holds in none. Otherwise the code gives up.
 func (g *lockstepGenerator) branch(in *ir.Instr) {
 	all, none := int32(1<<Lanes-1), int32(0)
 	if g.compareLanes(in.Cond) {
@@ -234,7 +241,8 @@ func (g *lockstepGenerator) splat(t ir.Type, bits uint64) operand {
 	return inFrame(g.vectors[key])
 }
 
-// locateVector returns where all lanes of r are. It fills a spare register if r is one variable for all of them.
+// locateVector returns an operand with r in all lanes. If r is a scalar that all lanes share, it is broadcast into
+// spare.
 func (g *lockstepGenerator) locateVector(r ir.Reg, spare register) operand {
 	_, hasRegister := g.registers[r]
 	switch c := g.program.Registers[r]; {

@@ -5,8 +5,14 @@
 //
 // # Terms
 //
-// Package ir defines items, rows, windows, faults and fuel. Items run in lockstep if each has one lane of the same
-// vector registers. That code gives up when they disagree on a jump, and the items then run one after the other.
+// An own kernel is a function that a Wasm module brings. An item is one run of it, like a GPU thread, and writes its
+// results to its row. Package ir defines these, and also windows (the address ranges that an item may use), faults and
+// fuel.
+//
+// A frame is the memory in which the machine code keeps its arguments, its stack and its spilled registers.
+//
+// Items run in lockstep if each has one lane of the same vector registers. That code gives up when they disagree on a
+// jump, and the items then run one after the other.
 package native
 
 import (

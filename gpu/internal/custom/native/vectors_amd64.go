@@ -105,6 +105,7 @@ func (g *lockstepGenerator) computeVector(in *ir.Instr, dst register) register {
 	return dst
 }
 
+// floatLanes emits a floating-point operation for all lanes that leaves its result in dst.
 func (g *lockstepGenerator) floatLanes(in *ir.Instr, dst register) {
 	t, x := g.program.TypeOf(in.Dst), g.readVector(in.A, xmmA)
 	kind := g.packed(floatKind(t), in.Dst)
@@ -159,7 +160,8 @@ func (g *lockstepGenerator) shiftLanes(in *ir.Instr, dst register) {
 	g.vex(g.packed(vexOrBits, in.Dst), false, dst, xmmB, inRegister(xmmC))
 }
 
-// compareLanes sets the lanes of xmmB in which c holds, or those in which it does not if the result is true.
+// compareLanes evaluates c for all lanes into the mask xmmB. If it returns true, the mask is inverted: it marks the
+// lanes in which c does not hold.
 func (g *lockstepGenerator) compareLanes(c ir.Cond) (isInverted bool) {
 	t, wide := g.program.TypeOf(c.X), bit(g.isWide(c.X))
 	emit := func(op vexOp, x register, y operand) { g.vex(g.packed(op, c.X), false, xmmB, x, y) }
@@ -200,6 +202,7 @@ func (g *lockstepGenerator) extremeOf(in *ir.Instr) vexOp {
 	return vexMax32
 }
 
+// chooseLanes emits a Select for all lanes, as a minimum or maximum if it is one, and otherwise as a blend.
 func (g *lockstepGenerator) chooseLanes(in *ir.Instr, dst register) {
 	if op := g.extremeOf(in); op != 0 {
 		g.vex(op, false, dst, g.readVector(in.A, xmmA), g.locateVector(in.B, xmmB))
@@ -228,6 +231,7 @@ func (g *lockstepGenerator) narrow(dst, x register) {
 	g.bytes(evenWords)
 }
 
+// convertLanes emits a conversion between two types for all lanes.
 func (g *lockstepGenerator) convertLanes(in *ir.Instr, dst register) {
 	to, from, x := g.program.TypeOf(in.Dst), g.program.TypeOf(in.A), g.readVector(in.A, xmmA)
 	if from == ir.I64 {

@@ -1,7 +1,7 @@
 // Package offload runs own kernels through a GPU driver's compiler, for the CUDA and OpenCL backends.
 //
-// It does not trust that compiler: after each command it repeats a few items in the interpreter. A Runner is safe for
-// concurrent use.
+// An own kernel is a function that a module brings; see package ir. This package does not trust the compiler: after
+// each command it repeats a few items in the interpreter. A Runner is safe for concurrent use.
 package offload
 
 import (
@@ -88,6 +88,8 @@ func (r *Runner) runLeading(cmds []kernel.Command, n int) (time.Duration, error)
 	return wait()
 }
 
+// runCustom runs one Custom command and waits for it. It reads the kernel's code from the device, compiles it unless it
+// is cached, launches it, and spot-checks the result.
 func (r *Runner) runCustom(c *kernel.Command) (time.Duration, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

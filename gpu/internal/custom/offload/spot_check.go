@@ -25,7 +25,8 @@ const (
 // spotCheck repeats a few random items of a finished command, and compares their rows, faults and fuel. It cannot
 // compare the cells, which depend on all items.
 //
-// An item that costs more than a check may spend is drawn only sometimes, so that the average stays within that share.
+// If even one item costs more than the check's budget, it is repeated only with a probability that keeps the average
+// cost within the budget.
 func (r *Runner) spotCheck(c *kernel.Command, p *ir.Program, uniforms []uint64) error {
 	var encoded [kernel.ReportSize]byte
 	if err := r.Memory.Read(c.C.Buffer, c.C.Offset, encoded[:]); err != nil {
@@ -42,6 +43,8 @@ func (r *Runner) spotCheck(c *kernel.Command, p *ir.Program, uniforms []uint64) 
 	return nil
 }
 
+// repeatItem runs one item in the interpreter, and returns an ErrCompiler if its row differs from the device's, or if
+// the device's report got does not account for it. It skips an item that reads too much of the inputs.
 func (r *Runner) repeatItem(c *kernel.Command, p *ir.Program, uniforms []uint64, index uint32, got ir.Report) error {
 	item, row := c.Params[kernel.CustomFirstItem]+index, make([]byte, uniforms[ir.RowSize])
 	inputs := &pagedInputs{memory: r.Memory, operand: c.A, size: uniforms[ir.InputsSize], pages: map[uint64][]byte{}}

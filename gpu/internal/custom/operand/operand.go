@@ -1,4 +1,6 @@
-// Package operand reads and writes the operands B and C of a custom command, for the host and for all back ends.
+// Package operand reads and writes the operands B and C of a custom command, for the host and for all back ends. Such a
+// command runs an own kernel (see package ir). B holds the kernel's code and arguments, and C the report of faults and
+// the accumulators.
 //
 // A Cache is not safe for concurrent use.
 package operand
@@ -82,8 +84,10 @@ func (c *Cache[K]) Get(code []byte, uniforms []uint64) (k K, valid bool, err err
 	return e.kernel, e.arguments == len(uniforms)-ir.FirstArgument, nil
 }
 
+// add compiles a module and caches the result. A module that is not a valid kernel is cached too, so that it is checked
+// only once.
 func (c *Cache[K]) add(code []byte) (e entry[K], err error) {
-	const instructionSize = 8 // This is about that of its machine code.
+	const instructionSize = 8 // roughly the bytes of machine code for one instruction
 	e.arguments = -1
 	if program, refusal := wasm.Compile(code); refusal == nil {
 		if e.kernel, err = c.Compile(program); err != nil {

@@ -113,7 +113,8 @@ func section(id byte, entries ...[]byte) []byte {
 	return append([]byte{id}, sized(append(count, slices.Concat(entries...)...))...)
 }
 
-// Encode returns the module's binary. Only another runtime needs the memory and the stack pointer that it exports.
+// Encode returns the module's binary. It also exports its memory and its stack pointer, which only a general Wasm
+// runtime needs.
 func (m *Module) Encode() []byte {
 	const functionType, pages = 0x60, wasm.InputsAddress>>16 + 1
 	name := func(s string) []byte { return sized([]byte(s)) }

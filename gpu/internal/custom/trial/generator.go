@@ -54,6 +54,7 @@ func GenerateWild(seed uint64) Case { return generate(seed, true) }
 // IsRegular reports whether the kernels of a seed are made so that their items can run in lockstep.
 func IsRegular(seed uint64) bool { return seed%3 == 2 }
 
+// generate returns the random kernel and arguments for a seed. If isWild is set, the kernel may fault.
 func generate(seed uint64, isWild bool) Case {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), numerics: numerics(), isWild: isWild}
 	g.isRegular = IsRegular(seed)
@@ -150,6 +151,7 @@ func (g *generator) statements(depth, most int) {
 	}
 }
 
+// statement writes one random statement. The depth limits how deeply it may nest.
 func (g *generator) statement(depth int) {
 	t := g.anyType()
 	switch choice := g.IntN(8 + 7*min(depth, 1)); choice {
@@ -199,6 +201,7 @@ func (g *generator) statement(depth int) {
 	}
 }
 
+// branch writes a random branch to one of the open blocks, or sometimes a conditional trap.
 func (g *generator) branch() {
 	switch g.IntN(12) {
 	case 0:
@@ -216,7 +219,8 @@ func (g *generator) branch() {
 	}
 }
 
-// loop counts down at the start of each iteration, so that any statement inside may branch there.
+// loop writes a counted loop. It counts down at the start of each iteration, so that any statement inside may branch
+// there without making the loop endless.
 func (g *generator) loop(depth int) {
 	if g.loops == maxLoops {
 		return
@@ -241,7 +245,8 @@ func (g *generator) loop(depth int) {
 	g.loops--
 }
 
-// call passes the arguments through a block of the helper's type, so that blocks have parameters and several results.
+// call writes a call of a helper. It passes the arguments through a block of the helper's type, in order to test blocks
+// with parameters and several results.
 func (g *generator) call() {
 	if g.index == helpers {
 		return
@@ -277,6 +282,7 @@ func (g *generator) masked(mask uint32) {
 	g.I32(mask).Op(I32And)
 }
 
+// expression writes random code that leaves one value of type t on the stack. The depth limits how deeply it may nest.
 func (g *generator) expression(t ir.Type, depth int) {
 	if depth == 0 {
 		g.leaf(t)
@@ -320,7 +326,8 @@ func (g *generator) leaf(t ir.Type) {
 	}
 }
 
-// numeric rarely chooses an instruction that can trap, because that hides what the rest of the kernel computes.
+// numeric writes a random numeric instruction with its operands. It rarely chooses one that can trap, because a trap
+// hides what the rest of the kernel computes.
 func (g *generator) numeric(t ir.Type, depth int) {
 	n := g.numerics[g.IntN(len(g.numerics))]
 	for n.result != t || n.canTrap && !g.oneIn(4) {
@@ -391,6 +398,7 @@ func (g *generator) store() {
 	g.Op(opcode, alignment, offset)
 }
 
+// bulk writes a random memory.copy or memory.fill.
 func (g *generator) bulk() {
 	const memoryCopy, memoryFill = 10, 11
 	alignment := uint32(1) << (2 * g.IntN(2))

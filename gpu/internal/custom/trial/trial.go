@@ -1,7 +1,8 @@
 // Package trial makes own kernels with which to test a compiler, and runs them on a backend and in the interpreter.
 //
-// A device's self-test and the tests of all back ends use the same kernels. They are valid Wasm, so another runtime can
-// run them too. The functions are safe for concurrent use.
+// An own kernel is a Wasm function that a device runs once for each item; see package ir. A device's self-test and the
+// tests of all back ends use the same kernels. They are valid Wasm, so another runtime can run them too. The functions
+// are safe for concurrent use.
 package trial
 
 import (
@@ -141,7 +142,7 @@ func (c Case) Run(d Backend) (r Result, err error) {
 }
 
 // Check compares a backend with the interpreter, on every instruction and on some generated kernels, of which every
-// fourth is wild. A difference is an offload.ErrCompiler.
+// fourth also faults (see GenerateWild). A difference is an offload.ErrCompiler.
 func Check(d Backend, firstSeed, kernels uint64) error {
 	for _, c := range EveryInstruction() {
 		if err := c.check(d); err != nil {

@@ -84,6 +84,8 @@ func checkTypes(offset int, lists ...[]ir.Type) {
 	}
 }
 
+// decode parses a function's locals and instructions. It wraps the code in a block, and links each block to its else or
+// end.
 func (m *module) decode(f *function) *body {
 	r := f.source
 	b := &body{locals: append([]ir.Type(nil), f.signature.params...)}
@@ -122,6 +124,7 @@ func refuseSize(offset int) {
 		"call large functions from fewer places, or split the kernel", maxInstructions)
 }
 
+// decodeInstruction reads one instruction with its immediates, in a function that has the given number of locals.
 func (m *module) decodeInstruction(r *reader, locals int) instruction {
 	in := instruction{offset: r.at}
 	in.op = uint32(r.byte())
@@ -194,13 +197,14 @@ func refuseInstruction(in instruction) {
 	refuse(in.offset, "it uses instruction %#x, which kernels do not have", in.op)
 }
 
+// blockType reads the type of a block, loop or if, and checks that it has only the types that kernels allow.
 func (m *module) blockType(r *reader) (s signature) {
 	const empty = 0x40
 	offset := r.at
 	switch code := r.signed(33); {
 	case code >= 0:
 		s = m.signatureAt(uint32(code), offset)
-		m.signatures[code].isChecked = true // A long signature may be that of many blocks.
+		m.signatures[code].isChecked = true // Check a long signature only once, however many blocks use it.
 	case code&0x7f != empty:
 		s.results = []ir.Type{ir.Type(code & 0x7f)}
 	}

@@ -2,7 +2,8 @@ package wasm
 
 import "idlemesh/gpu/internal/custom/ir"
 
-// repeat compiles a loop whose body gets the multiples of step that are below end, which must be one of them.
+// repeat emits a loop whose body runs for the positions 0, step, 2·step and so on below end. The value of end must be a
+// multiple of step.
 func (c *compiler) repeat(end ir.Reg, step uint32, body func(position ir.Reg)) {
 	isEmpty := c.Compare(ir.Equal, end, 0)
 	if holds, known := c.Decide(isEmpty); holds && known {

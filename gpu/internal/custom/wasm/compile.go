@@ -8,7 +8,11 @@
 //
 // # Terms
 //
-// Package ir defines items, rows, windows, faults, sites and fuel.
+// A kernel is a Wasm function that a device runs once for each item, like a GPU thread. An item writes its results to
+// its row, and may address only a few ranges of memory, its windows. A fault ends an item like a trap, at an
+// instruction that is called its site. Fuel counts an item's instructions. Package ir has the details.
+//
+// To refuse a module is to reject it with an *Error.
 package wasm
 
 import (
@@ -35,7 +39,8 @@ const (
 	maxFunctions    = 1 << 16
 	maxLocals       = 2048
 	maxDepth        = 1000
-	// maxEffort bounds the work that grows with the product of two other limits, such as of locals and branches.
+	// maxEffort bounds the compiler's work where that grows with the product of two other limits, such as the number of
+	// locals times the number of branches.
 	maxEffort = 1 << 23
 	// maxCode bounds the instructions of the result, because a driver's compiler gets them all.
 	maxCode = 4 * maxInstructions
@@ -93,6 +98,8 @@ func Offsets(sites []ir.Site, site int) (offsets []int) {
 	return offsets
 }
 
+// compileEntry checks the signature of the module's exported function, and compiles it as the program for one item,
+// with every call inlined.
 func (c *compiler) compileEntry() {
 	m, p := c.module, c.program
 	entry := &m.functions[m.entry]
@@ -128,7 +135,7 @@ func (c *compiler) refuse(format string, args ...any) {
 	refuse(int(c.program.Sites[c.site].Offset), format, args...)
 }
 
-// spend counts work whose amount the module chooses.
+// spend counts compiler work whose amount the module controls, and refuses the module once that exceeds maxEffort.
 func (c *compiler) spend(effort int) {
 	c.effort += effort
 	if c.effort > maxEffort || c.Len()+c.assignments > maxCode {
@@ -161,6 +168,7 @@ func (c *compiler) inline(f *function, stackPointer ir.Reg) {
 	c.call, f.isActive = caller, false
 }
 
+// compileInstruction compiles the instruction at index pc of the function that is being inlined.
 func (c *compiler) compileInstruction(pc int) {
 	in := &c.call.body.code[pc]
 	c.site = len(c.program.Sites)
@@ -200,6 +208,8 @@ func (c *compiler) compileInstruction(pc int) {
 	}
 }
 
+// compileCall inlines a call of one of the module's functions, or compiles a call of an accumulator's import. It
+// refuses any other import.
 func (c *compiler) compileCall(index uint32) {
 	if int64(index) >= int64(len(c.module.functions)) {
 		c.refuse("the module is malformed: it has no function %d", index)

@@ -41,6 +41,7 @@ type branch struct {
 
 func (c *compiler) innermost() *block { return c.blocks[len(c.blocks)-1] }
 
+// compileControl compiles the control instruction at index pc, such as a block, a branch or an end.
 func (c *compiler) compileControl(pc int) {
 	switch in := &c.call.body.code[pc]; in.op {
 	case opUnreachable:
@@ -83,6 +84,8 @@ func (c *compiler) open(in *instruction) *block {
 	return b
 }
 
+// openLoop starts a loop. Each local that the loop assigns, and each of its parameters, gets a variable that acts as a
+// phi node. Fuel is checked at the start of every iteration.
 func (c *compiler) openLoop(pc int) {
 	code, locals := c.call.body.code, c.call.locals
 	b := c.open(&code[pc])
@@ -137,6 +140,7 @@ func (c *compiler) openIf(pc int) {
 	c.JumpIf(condition.Not(), b.otherwise.label)
 }
 
+// startElse ends the first branch of the innermost if, and restores the locals and the stack for its second branch.
 func (c *compiler) startElse() {
 	b := c.innermost()
 	switch {
@@ -160,6 +164,7 @@ func (c *compiler) checkHeight(b *block) {
 	c.peek(b.signature.results)
 }
 
+// close compiles the end of the innermost block, and merges the paths that reach it.
 func (c *compiler) close() {
 	b := c.innermost()
 	if b.otherwise != nil {
@@ -237,7 +242,8 @@ func (c *compiler) branchIf(condition ir.Cond, depth uint32) {
 	c.Place(after)
 }
 
-// branchByTable searches for an index, which is at least first, among labels. The last takes all larger indices.
+// branchByTable compiles br_table as a binary search among labels, of which labels[0] belongs to the index first. The
+// last label also takes all larger indices.
 func (c *compiler) branchByTable(index ir.Reg, labels []uint32, first int) {
 	c.spend(len(labels))
 	if !slices.ContainsFunc(labels, func(l uint32) bool { return l != labels[0] }) {

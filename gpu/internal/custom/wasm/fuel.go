@@ -14,6 +14,7 @@ const (
 	stackBytesPerFuel = 8
 )
 
+// fuelOf returns the fuel that an instruction costs.
 func fuelOf(op uint32) uint64 {
 	switch {
 	case op == opNop, op == opBlock, op == opLoop, op == opElse, op == opEnd:
@@ -50,8 +51,8 @@ func (c *compiler) payFuel() {
 	c.unpaid = 0
 }
 
-// checkFuel ends an item that has used more than its limit. It bypasses the builder, which takes registers to be
-// unchanging.
+// checkFuel emits the fault of an item that has used more than its limit. It bypasses Builder.StopIf, which assumes
+// that registers never change, whereas the fuel register does.
 func (c *compiler) checkFuel() {
 	c.payFuel()
 	c.Emit(ir.Instr{Op: ir.Stop, Cond: c.Compare(ir.Less, c.fuel, 0), Imm: uint32(ir.FaultAt(ir.OutOfFuel, c.site))})

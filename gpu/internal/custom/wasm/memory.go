@@ -24,6 +24,7 @@ func (a *access) fault() ir.FaultKind {
 	return ir.BadRead
 }
 
+// compileAccess compiles one of Wasm's load or store instructions.
 func (c *compiler) compileAccess(in *instruction) {
 	const i32, i64, f32, f64 = ir.I32, ir.I64, ir.F32, ir.F64
 	form := [...]struct {
@@ -109,7 +110,7 @@ func (c *compiler) fits(w ir.Window, position ir.Reg, bytes uint32) ir.Cond {
 
 func isWritable(w ir.Window) bool { return w == ir.Stack || w == ir.Row }
 
-// accessWithin makes an access at position+offset of one window, and faults if that does not have it.
+// accessWithin emits an access at position+offset within the window w, which faults if that is out of bounds.
 func (c *compiler) accessWithin(w ir.Window, a access, position ir.Reg, offset uint32) ir.Reg {
 	isOutside := c.fits(w, position, offset+a.size).Not()
 	if a.value != 0 && !isWritable(w) {
@@ -122,7 +123,7 @@ func (c *compiler) accessWithin(w ir.Window, a access, position ir.Reg, offset u
 	return c.transfer(w, a, position, offset)
 }
 
-// accessAnywhere tries one window after the other.
+// accessAnywhere emits an access whose window is not known at compile time. The code tests one window after the other.
 func (c *compiler) accessAnywhere(a access) ir.Reg {
 	result, done := c.NewVariable(a.t), c.NewLabel()
 	windows := c.candidates(a)
@@ -167,7 +168,8 @@ func (c *compiler) candidates(a access) (windows []ir.Window) {
 	return windows
 }
 
-// transfer makes a checked access. It divides one whose alignment is too small for a GPU.
+// transfer emits a load or a store whose bounds have been checked. It folds a load from a known position of the
+// constants, and splits an access whose alignment is too small for a GPU.
 func (c *compiler) transfer(w ir.Window, a access, position ir.Reg, offset uint32) ir.Reg {
 	if at, isConst := c.ConstValue(position); isConst && w == ir.Constants {
 		var word [8]byte

@@ -10,7 +10,8 @@ import (
 
 const header = "\x00asm\x01\x00\x00\x00"
 
-// These are the sections that a kernel uses. The others can only matter to instructions that it may not have.
+// These are the sections that a kernel uses. The other sections are ignored, because only forbidden instructions could
+// refer to them.
 const (
 	customSection   = 0
 	typeSection     = 1
@@ -85,6 +86,8 @@ func Name(code []byte) string {
 	return m.name
 }
 
+// readModule parses the sections of a kernel, and leaves the bodies of its functions undecoded. It refuses a module
+// that is too large or malformed, or that does not export exactly one function.
 func readModule(code []byte) *module {
 	if len(code) > kernel.MaxCustomCode {
 		refuse(0, "it has %d bytes, and at most %d are allowed; pass large tables as inputs",
@@ -170,6 +173,7 @@ func (m *module) readGlobals(r *reader) {
 	m.stackSize = top - StackAddress
 }
 
+// readExports finds the one exported function, which is the kernel's entry and gives it its name.
 func (m *module) readExports(r *reader) {
 	for range r.u32() {
 		name, isFunction, index := r.name(), r.byte() == 0, r.u32()
@@ -194,6 +198,7 @@ func (m *module) readCode(r *reader) {
 	}
 }
 
+// readData merges the module's data segments into the one range of bytes that forms the window of constants.
 func (m *module) readData(r *reader) {
 	type segment struct {
 		address uint32

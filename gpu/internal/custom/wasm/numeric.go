@@ -59,6 +59,7 @@ func conversionOf(op uint32) conversion {
 	}[op-opFirstConversion]
 }
 
+// compileNumeric compiles a numeric instruction, such as a comparison, an arithmetic operation or a conversion.
 func (c *compiler) compileNumeric(op uint32) {
 	switch {
 	case op < opFirstArithmetic:
@@ -82,6 +83,7 @@ func (c *compiler) signExtend(x ir.Reg, bits int) ir.Reg {
 	return c.With(ir.Shr, c.With(ir.Shl, x, unused), unused)
 }
 
+// comparison pops the operands of one of Wasm's comparisons, and returns its condition.
 func (c *compiler) comparison(op uint32) ir.Cond {
 	type form struct {
 		test             ir.Test
@@ -109,6 +111,7 @@ func (c *compiler) comparison(op uint32) ir.Cond {
 	return ir.Cond{Test: f.test, Negated: f.negated, X: x, Y: y}
 }
 
+// arithmetic pops the one or two operands of an operation on the type t, and returns its result.
 func (c *compiler) arithmetic(op ir.Op, t ir.Type) ir.Reg {
 	y := c.pop(t)
 	switch op {
@@ -127,7 +130,8 @@ func (c *compiler) arithmetic(op ir.Op, t ir.Type) ir.Reg {
 	return c.Apply(op, x, y)
 }
 
-// divide never gives a device a divisor for which its result is undefined, not even after a fault that is certain.
+// divide emits an integer division or remainder with Wasm's faults. It never emits a division whose result a device
+// leaves undefined, not even in code that follows a certain fault.
 func (c *compiler) divide(op ir.Op, x, y ir.Reg) ir.Reg {
 	t := c.TypeOf(x)
 	isZero := c.Compare(ir.Equal, y, 0)
@@ -147,6 +151,8 @@ func (c *compiler) divide(op ir.Op, x, y ir.Reg) ir.Reg {
 	return c.Choose(isMinusOne, c.Apply(ir.Sub, c.Const(t, 0), x), result)
 }
 
+// convert emits a conversion between number types. The IR converts only signed integers, so unsigned ones take extra
+// steps.
 func (c *compiler) convert(v conversion, x ir.Reg, saturates bool) ir.Reg {
 	switch {
 	case v.from.IsFloat() && !v.to.IsFloat():

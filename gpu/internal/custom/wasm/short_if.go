@@ -9,8 +9,8 @@ import (
 // maxShortIf is the most instructions between a short if and its end. More would cost as much as a mispredicted jump.
 const maxShortIf = 24
 
-// isShortIf reports whether the if at the start of code is short: both its branches run and use fuel, and its results
-// are then selected. That is faster than jumping, above all on a GPU.
+// isShortIf reports whether the if at the start of code is short enough for if-conversion. Both branches of a short if
+// run and use fuel, and the condition then selects their results. That is faster than jumping, above all on a GPU.
 func isShortIf(code []instruction) bool {
 	depth := 0
 	for _, in := range code[:min(len(code), maxShortIf+2)] {
