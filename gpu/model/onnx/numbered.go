@@ -2,7 +2,8 @@ package onnx
 
 import "slices"
 
-// A numbered is a map as a sorted slice. The random hash seed of a Go map would make fuel depend on the job's seed.
+// A numbered is a map from numbers, stored as a sorted slice. A Go map has a random hash seed, which would make the
+// module's metered work depend on the job's seed.
 type numbered[T any] []numberedEntry[T]
 
 type numberedEntry[T any] struct {
@@ -32,7 +33,7 @@ func (n numbered[T]) get(number uint64) (value T, found bool) {
 	return value, found
 }
 
-// put returns the value that it has replaced.
+// put stores a value under a number, and returns the value that it has replaced, if any.
 func (n *numbered[T]) put(number uint64, value T) (old T, found bool) {
 	i, found := n.search(number)
 	if found {

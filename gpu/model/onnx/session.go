@@ -107,7 +107,8 @@ func (s *Session) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kern
 	return s.export(s.savedVariables(), f, onDevice)
 }
 
-// export downloads all variables if onDevice is nil.
+// export passes each variable to f, after downloading it. If onDevice is not nil, a float32 variable on the device goes
+// to onDevice instead, with its address and size.
 func (s *Session) export(
 	variables []machine.Variable, f func(Tensor) error, onDevice func(Tensor, kernel.Operand, uint64) error,
 ) error {

@@ -166,7 +166,8 @@ func (w *Workspace) Run(graph uint64, inputs []Argument, outputs []uint64) error
 	})
 }
 
-// replacedBy returns the tensor that has each ID, or nil. It thaws the frozen ones, since the run may change them.
+// replacedBy returns the existing tensor for each output ID, or nil. It turns a frozen tensor, which is a constant
+// weight, into an ordinary one, because the run may change it.
 func (w *Workspace) replacedBy(outputs []uint64) []*machine.Resident {
 	w.runs++
 	replaced := make([]*machine.Resident, len(outputs))
@@ -188,6 +189,7 @@ func (w *Workspace) replacedBy(outputs []uint64) []*machine.Resident {
 	return replaced
 }
 
+// bind looks up the tensors for a run's inputs, and aborts if one has a type or shape that the graph does not take.
 func (w *Workspace) bind(model *Model, inputs []Argument) []*machine.Resident {
 	bound := make([]*machine.Resident, len(inputs))
 	for i, in := range inputs {
@@ -213,7 +215,7 @@ func (w *Workspace) Traces() int { return w.store.Traces }
 // IsConsistent reports whether the tensors are as the last successful call has left them.
 func (w *Workspace) IsConsistent() bool { return !w.isTorn }
 
-// Tidy keeps the next snapshot small. Call it after each group of runs.
+// Tidy frees memory that is no longer needed, which keeps the next snapshot small. Call it after each group of runs.
 func (w *Workspace) Tidy() {
 	w.store.Age()
 	w.unmarked = markScratch(w.device, w.store.Machine.TakeScratch(), w.unmarked)
@@ -232,8 +234,9 @@ func (w *Workspace) Clear() {
 	w.store.Trim()
 }
 
-// markScratch tells a device which buffers hold only intermediate results, if it has guest.Device's method for that
-// and has not refused before. It reports whether the device has refused.
+// markScratch tells a device which buffers hold only intermediate results, so that snapshots can leave them out. It
+// does nothing if the device lacks guest.Device's method for that, or has refused before. It reports whether the device
+// has refused.
 func markScratch(device Device, buffers []kernel.Buffer, hasRefused bool) bool {
 	d, ok := device.(interface{ MarkScratch(kernel.Buffer) error })
 	for _, b := range buffers {

@@ -10,8 +10,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// maxIntegers limits the elements of all tensors in the module's memory, so that a script gets an error, and its
-// service does not end. Each takes eight bytes.
+// maxIntegers limits the elements of all tensors in the module's memory, each of which takes eight bytes. A script that
+// exceeds it gets an error, instead of making its service run out of memory.
 const maxIntegers = array.MaxBytes / 8
 
 type heldTensor struct {

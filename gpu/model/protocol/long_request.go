@@ -38,7 +38,8 @@ func DecodeStart(b []byte) (s Start, err error) {
 	return s, err
 }
 
-// StartPart returns a Start that carries some bytes of a longer one. The sequence begins with the last part.
+// StartPart returns a Start that carries some bytes of an encoded Start that is too long for one call. The module
+// begins generating when it gets the last part.
 func StartPart(id uint64, part []byte, last bool) Start {
 	mark := byte(partMark)
 	if last {

@@ -6,7 +6,8 @@ import "idlemesh/gpu/model/internal/subword"
 const longWord = 16 << 10
 
 // mergeInRuns gives the result of subword.MergeBPE in less time and memory. SentencePiece treats a whole prompt as one
-// word, but no merge joins two bytes that are adjacent in no piece, so the runs between such bytes merge separately.
+// word. However, if two bytes are never adjacent in any token of the vocabulary, no merge can join them. The prompt is
+// therefore split between such bytes, and each run is merged separately.
 func (t *Tokenizer) mergeInRuns(tokens []int32) (merged []int32) {
 	adjacent := new([256][256]bool)
 	for _, piece := range t.pieces {

@@ -52,7 +52,8 @@ func (t *Tape) projectForward(x Tensor, projections []Projection, o ProjectOptio
 			t.ops.toLowRank(x, a)
 		}
 	}
-	// A GPU takes an adapter's second product into the one that follows it, and still quantizes x only once.
+	// In this order, a GPU can fuse an adapter's second matmul into the int8 matmul after it, and still quantizes x
+	// only once.
 	for _, p := range projections {
 		for _, a := range p.Adapters {
 			t.ops.fromLowRank(p.Dst, a, p.Accumulate)

@@ -76,8 +76,8 @@ func (s *splitter) add(rest []kernel.Command) {
 	}
 }
 
-// withFused adds to the cost of the first command that of an int8 matmul which adds to its result, if both fit in one
-// list. A GPU can then run them as one.
+// withFused returns the cost of the first command, plus that of a following int8 matmul that adds to its result, if
+// both fit in one list. That keeps the two in the same list, where a GPU can fuse them.
 func (s *splitter) withFused(cost kernel.Cost, cmds []kernel.Command) kernel.Cost {
 	if len(cmds) < 2 || cmds[0].Op != kernel.Gemm || cmds[1].Op != kernel.GemmRotated || cmds[0].Dst != cmds[1].Dst {
 		return cost

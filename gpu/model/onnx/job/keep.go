@@ -25,7 +25,7 @@ func KeptPath(name, variable string) string {
 	return contract.KeptDirectory + "/" + name + "/" + FileName(variable) + ".npy"
 }
 
-// A KeepPlan holds the points at which a job keeps its state under a name. The zero value has none.
+// A KeepPlan holds the points in a job at which it saves its variables as a named checkpoint. The zero value has none.
 type KeepPlan struct {
 	points []keepPoint
 	best   map[string]float64
@@ -36,6 +36,7 @@ type keepPoint struct {
 	sum float64
 }
 
+// openKeepPlan reads the job's KeepFile into j.Keep, if the job has that input.
 func (j *Job) openKeepPlan() error {
 	if !j.Model.HasState() || !j.ReportsMetrics() {
 		return fmt.Errorf("%s needs a model that has state and reports metrics", KeepFile)
@@ -51,13 +52,13 @@ func (j *Job) openKeepPlan() error {
 	return nil
 }
 
-// readKeepPlan leaves out the points that a job with so many samples does not reach.
+// readKeepPlan parses a KeepFile. It leaves out the points that a job with the given number of samples does not reach.
 func readKeepPlan(r io.Reader, samples int) (plan KeepPlan, _ error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxKeepBytes+1))
 	if err != nil {
 		return plan, err
 	}
-	// A decoded point is much larger than the shortest element of a list, so the elements are bounded first.
+	// A decoded point takes far more memory than the shortest JSON for it, so the commas are counted before decoding.
 	const commasPerPoint = 16
 	text := string(data)
 	if len(text) > maxKeepBytes || strings.Count(text, ",") > commasPerPoint*contract.MaxKeepPoints {
@@ -92,6 +93,8 @@ func readKeepPlan(r io.Reader, samples int) (plan KeepPlan, _ error) {
 	return plan, nil
 }
 
+// checkPoints returns an error unless the points are in order, and have valid ranges and names. Names become
+// directories, so they must not differ only in case.
 func checkPoints(points []contract.KeepPoint) error {
 	if len(points) > contract.MaxKeepPoints {
 		return fmt.Errorf("it has more than %d points; keep fewer checkpoints", contract.MaxKeepPoints)
@@ -132,8 +135,8 @@ func (p KeepPlan) DependsOnMetrics() bool {
 	return slices.ContainsFunc(p.points, func(point keepPoint) bool { return point.Metric != "" })
 }
 
-// A Selector decides which points of a plan count. It reads only the printed lines, so that the Python package and a
-// replaced rank can repeat its decisions.
+// A Selector decides at which points of a plan a checkpoint is really saved. It reads only the printed lines of
+// metrics, so that the Python package and a rank that replaces a lost one can repeat its decisions.
 type Selector struct {
 	done    int
 	points  []keepPoint  // those that have not been reached
@@ -181,6 +184,7 @@ func (s *Selector) Observe(line []byte) (names []string, _ error) {
 	return names, nil
 }
 
+// add adds a sample's line of metrics to the running mean of each point whose range of samples has begun.
 func (s *Selector) add(line []byte) error {
 	if len(s.summing) == 0 {
 		return nil

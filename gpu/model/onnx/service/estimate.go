@@ -8,7 +8,7 @@ import (
 
 // An Estimate describes the work of a RequestsFile in a new service.
 type Estimate struct {
-	// Estimate has the size of the tensors that are not frozen as its State, after the last message.
+	// In the embedded Estimate, State is the size of the tensors that are not frozen, after the last message.
 	onnx.Estimate
 	// Replies is the size in bytes of the RepliesFile.
 	Replies uint64

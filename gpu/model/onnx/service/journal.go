@@ -86,7 +86,8 @@ func (s *Service) condition() uint64 {
 	return contract.StateIntact
 }
 
-// readJournal drops the records of an unfinished request, whose reads the client repeats.
+// readJournal parses the contents of JournalFile. It drops the records of an unfinished request, because the client
+// repeats that request's reads.
 func readJournal(file []byte) (j journal) {
 	if len(file) < journalHeaderBytes || string(file[:wordBytes]) != contract.JournalMagic {
 		abort.Errorf("it does not start with %s", contract.JournalMagic)

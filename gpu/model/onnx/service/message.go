@@ -45,7 +45,8 @@ type command struct {
 	tensors []uint64 // the outputs of a run, or the tensors to free
 }
 
-// changesTensors reports whether a journal counts the command. Two processes that run one script agree on these.
+// changesTensors reports whether the command loads, creates, writes or computes tensors. The journal counts only those
+// commands, because they are the same in any two processes that run one script.
 func (c *command) changesTensors() bool {
 	switch c.operation {
 	case contract.CommandLoad, contract.CommandCreate, contract.CommandWrite, contract.CommandRun:
@@ -101,6 +102,7 @@ func readPart(m Message, from, size int64) []byte {
 	return part
 }
 
+// command reads one command with its operands.
 func (p *parser) command() command {
 	c := command{operation: p.word()}
 	switch c.operation {
@@ -141,6 +143,8 @@ func (p *parser) write(c *command) {
 	p.data += c.size
 }
 
+// run reads the operands of a command that runs a graph: the graph's number, the IDs of its inputs and outputs, and the
+// inputs whose elements are in the message itself.
 func (p *parser) run(c *command) {
 	c.id = p.word()
 	c.inputs = make([]onnx.Argument, p.count())

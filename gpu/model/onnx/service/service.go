@@ -84,6 +84,8 @@ func (s *Service) Serve(m Message, to Reply) error {
 	return r.finish(s.failure)
 }
 
+// serve parses a message and executes its commands, until one fails or the reply is full. The last message of a request
+// commits that request to the journal.
 func (s *Service) serve(m Message, r *replyWriter) {
 	header, commands := parse(m)
 	if len(commands) == 1 && commands[0].operation == contract.CommandDiscard { // A failed service can do that too.
@@ -98,8 +100,9 @@ func (s *Service) serve(m Message, r *replyWriter) {
 	}
 	s.journal.checksum = header.Checksum
 	for i := range commands {
-		// In Wasm, nothing else enters Go's scheduler. Once the garbage collector has reached its limit of CPU time,
-		// only the scheduler lifts that limit, so the heap would grow until the module has no memory left.
+		// In Wasm, nothing else yields to Go's scheduler. Once the garbage collector has reached its limit of CPU time,
+		// only the scheduler lifts that limit. Without this call, the heap would grow until the module has no memory
+		// left.
 		runtime.Gosched()
 		c := &commands[i]
 		s.execute(c, m, r)
@@ -121,7 +124,7 @@ func (s *Service) discard() {
 	s.isDiscarded = true
 }
 
-// execute aborts, unless the error is that of a graph.
+// execute runs one command. The failure of a graph is recorded in the service, and any other error aborts.
 func (s *Service) execute(c *command, m Message, r *replyWriter) {
 	w := s.workspace
 	switch c.operation {
@@ -154,6 +157,7 @@ func (s *Service) blame(graph uint64, err error) {
 	}
 }
 
+// write copies elements from the message into a tensor. Those for a tensor on the device bypass the module's memory.
 func (s *Service) write(c *command, m Message) {
 	t, err := s.workspace.Find(c.id)
 	abort.On(err)

@@ -32,7 +32,8 @@ func (r Range) Download(w io.Writer, d kernel.Device) error {
 	return nil
 }
 
-// minRangeBytes is the size from which WriteTensors leaves a tensor to its caller. A task can append only so many.
+// minRangeBytes is the size from which WriteTensors returns a tensor as a Range instead of writing it. Smaller tensors
+// are written directly, because a task can append only a limited number of device ranges to its files.
 const minRangeBytes = 64 << 10
 
 // WriteTensors writes the start of HeldFile, which is a message that creates the service's tensors. It returns the
@@ -99,6 +100,7 @@ func (s *Service) Restore(journal []byte, tensors Message) error {
 	return s.restoreTensors(tensors)
 }
 
+// restoreTensors executes a HeldFile, which may only load, create and write tensors.
 func (s *Service) restoreTensors(m Message) error {
 	err := abort.Catch(func() {
 		_, commands := parse(m)

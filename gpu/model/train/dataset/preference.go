@@ -17,8 +17,8 @@ var preferenceKeys = [2]string{"chosen", "rejected"}
 // IsPreference reports whether the example is a pair of a chosen and a rejected reply.
 func (l Example) IsPreference() bool { return l.pair != nil }
 
-// HasUnusedPreference reports whether the line has a chosen and a rejected reply, but is no pair because they are
-// incomplete without its messages or its completion.
+// HasUnusedPreference reports whether the line has the fields chosen and rejected, but is trained on as an ordinary
+// example. That happens if those replies do not form a complete pair without the line's messages or completion.
 func (l Example) HasUnusedPreference() bool { return l.unusedPreference }
 
 // isPreference reports whether a line is meant as a pair. Datasets such as UltraFeedback repeat the chosen reply as

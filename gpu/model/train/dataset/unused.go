@@ -53,7 +53,8 @@ func (e *Encoder) UnusedKeys(example Example) (keys []string) {
 	return slices.Compact(keys)
 }
 
-// The omits method reports whether a prompt is a text that the pair's conversations, which replace it, do not repeat.
+// omits reports whether a line's prompt is a text that would be lost, because the pair's own conversations replace it
+// and do not contain it.
 func (p *preference) omits(prompt json.RawMessage) bool {
 	var text string
 	if p[0].chat == nil || json.Unmarshal(prompt, &text) != nil {

@@ -110,6 +110,7 @@ type checkpoint struct {
 	file   io.ReaderAt
 }
 
+// readCheckpoint reads a checkpoint's header and the description of its run, but not its tensors.
 func readCheckpoint(f *io.SectionReader) (c checkpoint, err error) {
 	var metadata struct{ Finetune string }
 	c.file = f
@@ -125,7 +126,7 @@ func readCheckpoint(f *io.SectionReader) (c checkpoint, err error) {
 	return c, nil
 }
 
-// startFromCheckpoint is like readStart.
+// startFromCheckpoint implements readStart for a run that continues a checkpoint.
 func (r *Run) startFromCheckpoint(f *io.SectionReader) (restore func() error, _ error) {
 	c, err := readCheckpoint(f)
 	if err != nil {
@@ -141,6 +142,8 @@ func (r *Run) startFromCheckpoint(f *io.SectionReader) (restore func() error, _ 
 	return func() error { return r.restore(c) }, err
 }
 
+// restore copies a checkpoint's tensors to the device, and continues its count of steps. It fails if the model has
+// another shape, and warns if the model's weights or the data have changed.
 func (r *Run) restore(c checkpoint) error {
 	if c.Layout != r.digests.Layout {
 		return errors.New("the checkpoint is for a model of another shape; give the model that it was trained on")

@@ -51,6 +51,7 @@ func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
 	return r, nil
 }
 
+// readData reads the training examples, and the validation examples if the job has any.
 func (r *Run) readData(open llm.Opener) (err error) {
 	sum := sha256.New()
 	if r.train.examples, err = readExamples(open, "data", sum); err != nil {
@@ -73,7 +74,7 @@ func (r *Run) readData(open llm.Opener) (err error) {
 	return nil
 }
 
-// readExamples also copies the input's bytes to a writer.
+// readExamples parses the examples in an input, and copies the input's bytes to copyTo.
 func readExamples(open llm.Opener, name string, copyTo io.Writer) ([]dataset.Example, error) {
 	r, err := open(InputDir + name)
 	if err != nil {
@@ -108,6 +109,7 @@ func (r *Run) splitData() {
 	}
 }
 
+// buildNetwork puts the model on the device with a new adapter, for DPO if the data has preferences.
 func (r *Run) buildNetwork(file *gguf.File) (err error) {
 	o := r.options
 	base := transformer.Base{
@@ -131,6 +133,7 @@ func (r *Run) warnf(format string, args ...any) {
 	r.Warnings = append(r.Warnings, fmt.Sprintf(format, args...))
 }
 
+// warnOfUnusedData adds warnings about the parts of the data that training will ignore.
 func (r *Run) warnOfUnusedData() {
 	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
 	var total, unusedPreferences int

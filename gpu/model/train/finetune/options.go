@@ -20,8 +20,9 @@ const Signature = "finetune, reader 4 of models and datasets"
 // defaultBeta is that of TRL's DPOTrainer.
 const defaultBeta = 0.1
 
-// These defaults replace the usual ones for preferences. DPO's loss sums over a reply's tokens and so takes a lower
-// rate, and a cut reply may lose the very part that makes it better. The length is that of TRL's DPOTrainer.
+// These defaults replace the usual ones when training on preferences. DPO's loss sums over a reply's tokens, so it
+// needs a lower learning rate. It also needs a greater length, because truncating a reply may remove the very part that
+// makes it better. The length is that of TRL's DPOTrainer.
 const preferenceRate, preferenceLength = 0.0001, 1024
 
 // Options are the command-line arguments of the finetune module.
@@ -81,7 +82,7 @@ func (o *Options) register(set *flag.FlagSet) {
 
 func (o Options) isSet(flag string) bool { return !slices.Contains(strings.Fields(o.unset), flag) }
 
-// The lasting method returns the flags that a continued run keeps. Their values are the fields of o.
+// lasting returns the flags that a continued run inherits from its checkpoint. Their values are the fields of o.
 func (o *Options) lasting() (all []*flag.Flag) {
 	var set flag.FlagSet
 	o.register(&set)

@@ -12,8 +12,8 @@ import (
 	"idlemesh/gpu/model/lora"
 )
 
-// readStart takes the options of the checkpoint or the adapter from which a run starts, if it has one. The result puts
-// their values into the network, once that exists.
+// readStart reads the checkpoint or the adapter from which a run starts, if it has one, and inherits its options. The
+// returned function loads its weights, and must be called once the network exists.
 func (r *Run) readStart(open llm.Opener, model *gguf.File) (restore func() error, _ error) {
 	checkpoint, errCheckpoint := optional(open, "checkpoint")
 	adapter, errAdapter := optional(open, "adapter")

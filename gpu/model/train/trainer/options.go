@@ -36,7 +36,8 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	return o, err
 }
 
-// Ignored returns a warning for each flag that ParseOptions has seen with another value than a checkpoint's plan has.
+// Ignored returns a warning for each flag that was set to another value than in a checkpoint's plan, which takes
+// precedence.
 func (o Options) Ignored(saved Plan) (warnings []string) {
 	want, got := o.byFlag(), saved.byFlag()
 	o.flags.Visit(func(f *flag.Flag) {

@@ -18,6 +18,7 @@ type frozenAdapter struct {
 	weights.Region
 }
 
+// attachReference allocates the frozen copy of the adapter that DPO's reference model uses.
 func (n *Network) attachReference() (err error) {
 	values, _ := n.params.State()
 	r := &frozenAdapter{
@@ -36,7 +37,7 @@ func (n *Network) attachReference() (err error) {
 }
 
 // SetAdapter replaces the initial values of a network from Adapt or AdaptToPreferences by an adapter of the same rank.
-// The projections that the adapter lacks keep theirs, which have no effect yet.
+// The projections that the adapter lacks keep their initial values, which do not yet change the model's output.
 func (n *Network) SetAdapter(a *lora.Adapter) error {
 	otherFactor := strings.NewReplacer(".lora_a", ".lora_b", ".lora_b", ".lora_a")
 	for _, name := range slices.Sorted(maps.Keys(a.Tensors)) {
