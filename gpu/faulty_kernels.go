@@ -10,10 +10,11 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A kernel that faults ends its process, and a driver reports the error long after the launch. To name the kernel, a
-// device says which one it is about to run whenever nothing else is in flight.
+// A kernel that faults ends its process, and a driver reports the error long after the launch, so the kernel is
+// normally unknown. To identify it, a device announces a kernel before running it whenever nothing else is in flight.
 
-// A KernelWatcher hears of a device's fast kernels. Its methods must not use the device.
+// A KernelWatcher is told which of a device's fast kernels, its tuned implementations, is running. Its methods must not
+// use the device.
 type KernelWatcher interface {
 	// Running says that until the next call, a fault is that of the named fast kernel. The empty name means none.
 	Running(name string)
@@ -29,9 +30,9 @@ func (d *Device) FastKernels() string {
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(simt.FastSource())))
 }
 
-// WatchKernels tells w about the trials of fast kernels. Until the time given, it also isolates every command: that
-// runs alone and is waited for, which is slow, but lets w know the kernel of each. Call WatchKernels before the first
-// Session.
+// WatchKernels tells w about the trials of fast kernels. Until isolateUntil, it also isolates every command: the
+// command runs alone and is waited for, which is slow, but lets w attribute a fault to its kernel. Call WatchKernels
+// before the first Session.
 func (d *Device) WatchKernels(w KernelWatcher, isolateUntil time.Time) {
 	withTuner(d.b, func(t *simt.Tuner) {
 		t.OnTrial = w.Running
@@ -41,7 +42,8 @@ func (d *Device) WatchKernels(w KernelWatcher, isolateUntil time.Time) {
 		}
 		d.watcher, d.isolateUntil = w, isolateUntil
 		d.queue.backend = nil
-		// Isolated commands use no graphs, so only a new trial can show that those are at fault.
+		// Isolated commands do not use CUDA graphs, so a fault in graphs would not recur. Their trial is repeated
+		// instead.
 		t.Earlier = slices.DeleteFunc(t.Earlier, func(c kernel.Choice) bool { return c.Name == simt.Graphs && c.Used })
 		prepare := t.Prepare
 		t.Prepare = func(name string) error { // The driver's compiler can crash too.

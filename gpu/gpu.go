@@ -188,7 +188,7 @@ func (d *Device) freeLocked(b kernel.Buffer, charge uint64) {
 // reportStep is the change in allocated bytes that OnUsed reports. Smaller ones are too frequent to be worth a call.
 const reportStep = 16 << 20
 
-// OnUsed registers f to be called with the bytes that all sessions and the weight cache hold, whenever those have
+// OnUsed registers f to be called with the bytes that all sessions and the weight cache hold, whenever that total has
 // changed by 16 MiB. The call precedes the first use of a new buffer, and f must not use d.
 func (d *Device) OnUsed(f func(bytes uint64)) {
 	d.mu.Lock()

@@ -56,7 +56,8 @@ func (d *Device) compareWithEstimates(
 	return ratios, nil
 }
 
-// timeWorkload returns the median time of a workload. Its first two runs compile the kernels and build a CUDA graph.
+// timeWorkload returns the median time of a workload. It does not count the first two runs, which compile the kernels
+// and build a CUDA graph.
 func (d *Device) timeWorkload(ctx context.Context, w *workload.Workload, progress func()) (time.Duration, error) {
 	const warmUps, runs = 2, 3
 	handles := []kernel.Buffer{0}

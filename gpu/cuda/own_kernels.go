@@ -34,6 +34,7 @@ func (k *ownKernel) isLoadedLocked() bool {
 	return k.backend.hasContext && k.context == k.backend.contexts
 }
 
+// loadLocked has the driver compile the kernel in the current CUDA context, and uploads its constants.
 func (k *ownKernel) loadLocked() (err error) {
 	b := k.backend
 	if k.module, err = b.loadLocked(emit.EntryPoint, emit.PTX(k.program)); errors.Is(err, ErrMemory) {
@@ -64,6 +65,7 @@ func (k *ownKernel) Launch(c *kernel.Command, uniforms []uint64) (time.Duration,
 	return wait()
 }
 
+// enqueue launches the kernel for a command, and returns a function that waits for it.
 func (k *ownKernel) enqueue(c *kernel.Command, uniforms []uint64) (offload.Wait, error) {
 	b := k.backend
 	b.mu.Lock()

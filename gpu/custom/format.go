@@ -2,6 +2,13 @@
 //
 // The package treats every kernel as hostile, and its work on one is bounded. Its functions are safe for concurrent
 // use.
+//
+// # Terms
+//
+//   - An own kernel is a small Wasm module that a device runs once for each item, like a GPU thread.
+//   - A Map is one request to run a kernel for some items. It becomes one or more commands.
+//   - An item writes its results to its row, and may accumulate integers into cells, which all items share.
+//   - Fuel counts an item's instructions. Every item of a command is billed for the command's limit of fuel.
 package custom
 
 import (

@@ -19,7 +19,7 @@ type launcher struct {
 	kernel  *Kernel
 	request *kernel.Map
 
-	command kernel.Command // without its items and its limit
+	command kernel.Command // a template, without the range of items and the limit of fuel
 	buffers []kernel.Buffer
 	usage   Usage
 }
@@ -30,7 +30,8 @@ func (l *launcher) cellsCopy() kernel.Operand {
 	return kernel.Operand{Buffer: l.command.C.Buffer, Offset: kernel.ReportSize}
 }
 
-// check refuses a request with a message in its own terms. The device checks the ranges of the buffers.
+// check validates a Map, so that an error speaks of the Map and not of the commands made from it. The ranges of the
+// buffers are left for the device to check.
 func (l *launcher) check() error {
 	m, takes := l.request, l.kernel.Arguments
 	switch {
@@ -110,7 +111,8 @@ type input struct {
 	start uint64
 }
 
-// join returns one range of size bytes that holds all inputs, and the bytes that complete its last word.
+// join returns one range of device memory, of size bytes, that holds all inputs at their positions. It copies them into
+// a new buffer, unless there is only one and it ends at a word boundary.
 func (l *launcher) join(inputs []input, size uint64) (kernel.Operand, error) {
 	switch {
 	case len(inputs) == 0:

@@ -22,13 +22,14 @@ type Usage struct {
 	Limit uint32
 }
 
-// These constants shape the search for a limit. A check must repeat the same commands, so they must not change.
+// These constants control the search for a limit of fuel. A check must repeat the same commands, so they must not
+// change.
 const (
 	firstLimit = 1 << 10
 	// The first command has few items, because it may fail. Each that succeeds is followed by a larger one.
 	firstItems = 1 << 10
 	growth     = 4
-	// A command that fails has been paid in vain, so none takes more than this share of a large Map.
+	// A command that runs out of fuel is paid in vain, so a large Map is divided into at least this many commands.
 	leastCommands = 8
 	// fullDevice is about the number of items that keep a large GPU busy.
 	fullDevice = 1 << 17
@@ -60,6 +61,9 @@ func (k *Kernel) Run(d Device, m *kernel.Map) (Usage, error) {
 	return l.usage, err
 }
 
+// runAll runs all items in a series of commands. Unless the Map sets a limit of fuel, runAll searches for a low one,
+// because every item is billed for the limit. It starts from the Map's estimate or a guess. When an item runs out of
+// fuel, it measures that item, raises the limit, and repeats the items whose results were lost.
 func (l *launcher) runAll() error {
 	m := l.request
 	limit, size := uint64(m.Fuel), uint64(m.Items)
@@ -94,10 +98,11 @@ func (l *launcher) runAll() error {
 			if err != nil {
 				return err
 			}
-			if l.command.Cells() == 0 { // The earlier items have left their rows, and nothing else.
+			if l.command.Cells() == 0 { // Without cells, the results of the earlier items stand.
 				done = uint64(item - m.First)
 			}
-			// The limit grows by at least half, which bounds the failures where each item needs more than the last.
+			// The limit grows by at least half. That bounds the number of failures even if each item needs more than
+			// the last.
 			limit = min(max(withMargin(needed), limit+limit/2), kernel.MaxItemFuel)
 			size, isGuess = max(count/growth, firstItems), false
 		}
@@ -122,7 +127,8 @@ func (l *launcher) measure(index, limit uint64) (uint64, error) {
 	}
 }
 
-// launch runs some items on a copy of the cells, so that they can run again.
+// launch runs count items from index on with a limit of fuel, and returns their report. The items work on a copy of the
+// cells, so that they can run again after a fault.
 func (l *launcher) launch(index, count, limit uint64) (ir.Report, error) {
 	c := l.command
 	c.M = uint32(count)
@@ -140,7 +146,8 @@ func (l *launcher) launch(index, count, limit uint64) (ir.Report, error) {
 		return ir.Report{}, err
 	}
 	report := operand.DecodeReport(encoded[:])
-	// A trace or a transcript can supply any bytes in place of the device's, and runAll must still end.
+	// When a run is checked, the report comes from a provider's record and may be forged. Reject a report that could
+	// keep runAll from ending.
 	item, fault := report.Fault()
 	if report.MostFuel > limit || fault != 0 && uint64(item-c.Params[kernel.CustomFirstItem]) >= count {
 		return ir.Report{}, errImpossibleReport
@@ -149,7 +156,7 @@ func (l *launcher) launch(index, count, limit uint64) (ir.Report, error) {
 	return report, nil
 }
 
-// keepCells makes the last launch count.
+// keepCells commits the last launch, by copying its cells back to the Map's.
 func (l *launcher) keepCells() error {
 	if l.command.Cells() == 0 {
 		return nil

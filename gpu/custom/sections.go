@@ -61,7 +61,8 @@ func readLines(code []byte) (lines []Line) {
 	return lines
 }
 
-// lineOf returns the reason at the first of some offsets, with the position of the first that has one.
+// lineOf returns the source line for a fault, given the offset of the instruction and then those of the calls that lead
+// to it. The reason is the instruction's own, and the position is that of the innermost offset that has one.
 func lineOf(code []byte, offsets []int) (found Line) {
 	lines := readLines(code)
 	for depth, offset := range offsets {

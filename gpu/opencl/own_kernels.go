@@ -45,6 +45,7 @@ type ownKernel struct {
 	constants         buffer
 }
 
+// compileOwn has the driver compile an own kernel from OpenCL C.
 func (b *Backend) compileOwn(p *ir.Program) (_ offload.Compiled, err error) {
 	if lacked := b.device.lackedForOwnKernels; lacked != "" {
 		return nil, fmt.Errorf("%w: it lacks %s", offload.ErrUnsupported, lacked)

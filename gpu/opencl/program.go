@@ -66,6 +66,7 @@ func (b *Backend) buildSource(code string) (program uintptr, _ error) {
 	return program, nil
 }
 
+// build compiles the built-in kernels for the program's size of work-groups, and creates a kernel object for each.
 func (b *Backend) build(p *program) (err error) {
 	var s status
 	cl, kernels := b.cl, simt.Source()

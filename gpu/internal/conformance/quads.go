@@ -49,7 +49,8 @@ func largeQuadCommands() (all []kernel.Command) {
 		}.Commands())
 }
 
-// adaptedLayers returns lists in which a backend can take an adapter's product into the int8 matmul that adds to it.
+// adaptedLayers returns command lists in which a backend can fuse a LoRA adapter's matmul into the int8 matmul after
+// it.
 func adaptedLayers() (all []*selftest.Case) {
 	const rows, columns = 131, 134
 	for _, values := range []selftest.Values{selftest.Ordinary, selftest.Zeros} {

@@ -23,8 +23,8 @@ const (
 	fromAmpere   = "// sm_80\n"
 )
 
-// inPairs matches the kernels that are written for two work-groups on an SM. Unless it knows that, the assembler gives
-// some of them too many registers, and saves registers in others by keeping fewer loads in flight.
+// inPairs matches the kernels that are written to run two work-groups on each SM. The assembler must be told that. It
+// would otherwise give some of them too many registers, and save registers in others by keeping fewer loads in flight.
 var inPairs = regexp.MustCompile(`^(gemv|gemm_thin|mma_batch|sdpa_tiled$)`)
 
 // Modules returns the module of each kernel for GPUs of a compute capability, keyed by name. JIT compilation is slow

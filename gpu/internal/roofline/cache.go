@@ -21,8 +21,8 @@ func (e extent) overlap(f extent) float64 {
 	return max(0, min(e.end, f.end)-max(e.start, f.start)) / (e.end - e.start)
 }
 
-// missRate returns the share of accesses that miss if so many distinct bytes were touched since the last use. It rises
-// from 0 to 1 between half and one and a half times the size, because a real cache is not exactly LRU.
+// missRate returns the share of accesses that miss at a reuse distance, the distinct bytes touched since the last use.
+// It rises from 0 to 1 between half and one and a half times the cache's size, because a real cache is not exactly LRU.
 func (c *cache) missRate(distance float64) float64 { return min(1, max(0, distance/c.size-0.5)) }
 
 // A traffic counts the bytes of a launch.
@@ -31,8 +31,9 @@ type traffic struct {
 	missRate   float64 // of the reads from the L2 cache
 }
 
-// run returns the traffic of a launch of which so many work-groups run at a time. An access can miss for three
-// reasons: no earlier launch has left the data, an earlier wave's copy is gone, or the work-group's own copy is.
+// run returns the memory traffic of a launch, of which wave work-groups run at a time. An access can miss for three
+// reasons: no earlier launch has left the data in the cache, the copy of an earlier wave has been evicted, or the
+// work-group's own copy has.
 func (c *cache) run(l Launch, streams []stream, wave float64) (t traffic) {
 	groups := float64(l.Groups)
 	touched := make([]extent, len(streams))
@@ -64,7 +65,8 @@ func (c *cache) run(l Launch, streams []stream, wave float64) (t traffic) {
 	return t
 }
 
-// unshared returns the distinct bytes of so many consecutive work-groups, as a share of the sum of their own.
+// unshared returns the distinct bytes that wave consecutive work-groups touch together, as a share of the sum of what
+// each touches alone. It is 1 if they share no data.
 func (s stream) unshared(wave, groups float64) float64 {
 	span := float64(s.End - s.Start)
 	if len(s.Unshared) == 0 || s.Unshared[len(s.Unshared)-1] == 0 {
@@ -76,6 +78,7 @@ func (s stream) unshared(wave, groups float64) float64 {
 	return min(measured, span/(s.Unique*wave))
 }
 
+// extent returns the range of addresses that the stream covers over a whole launch, with its number of distinct bytes.
 func (s stream) extent(l Launch) extent {
 	var base uint64 // Scratch memory lies below every buffer.
 	if s.Pointer < len(l.Addrs) {
@@ -93,7 +96,8 @@ func (s stream) extent(l Launch) extent {
 	return extent{start, max(end, start+1), bytes, s.IsWritten}
 }
 
-// held returns the bytes of an extent that cause no traffic. A write is free only if it replaces an earlier one.
+// held returns how many bytes of an extent are still in the cache from earlier launches, and so cause no memory
+// traffic. A write is free only if it overwrites data that is still dirty.
 func (c *cache) held(e extent, distance float64) (bytes float64) {
 	for _, old := range c.extents {
 		distance += old.bytes

@@ -7,13 +7,14 @@ import (
 	"idlemesh/gpu/internal/sass"
 )
 
-// A program is machine code, with what is needed to carry counts over to it from the PTX.
+// A program is a kernel's machine code, with what is needed to map the execution counts of PTX lines onto it.
 type program struct {
 	sass.Kernel
 	blocks [][2]int        // the start and the end of each basic block
 	copies map[int]float64 // how often the assembler has repeated each line, such as by unrolling a loop
 }
 
+// newProgram splits a kernel's machine code into basic blocks, and estimates how many copies of each PTX line it has.
 func newProgram(k sass.Kernel) *program {
 	type origin struct {
 		line   int
@@ -29,7 +30,8 @@ func newProgram(k sass.Kernel) *program {
 			start = i + 1
 		}
 	}
-	// A line can become several instructions with the same opcode, but each copy has at least one opcode only once.
+	// One copy of a line can have several instructions with the same opcode, but usually some opcode occurs only once
+	// in it. The count of the line's rarest opcode is therefore the number of copies.
 	for o, n := range repeats {
 		if p.copies[o.line] == 0 || n < p.copies[o.line] {
 			p.copies[o.line] = n

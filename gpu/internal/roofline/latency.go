@@ -32,7 +32,7 @@ func (p *program) timeAlone(counted *profile, busy, latency float64) float64 {
 	})
 }
 
-// addWaits adds to the time of each instruction that for which it waits on scoreboards, and returns the total.
+// addWaits adds to each instruction's time the cycles that it stalls on scoreboards, and returns the total time.
 func addWaits(code []sass.Instruction, counts, times []float64, latency func(sass.Instruction) float64) (sum float64) {
 	w := walk{code: code, counts: counts, times: times, latency: latency, waits: make([]float64, len(code))}
 	w.run(0, len(code), true)
@@ -84,7 +84,7 @@ func (w *walk) run(from, to int, repeatsLoops bool) {
 	}
 }
 
-// wait lets instruction i wait for the requests on a scoreboard, except for so many of the latest.
+// wait makes instruction i wait for the outstanding requests on a scoreboard, except for the latest spared ones.
 func (w *walk) wait(i, board, spared int) {
 	due := max(0, len(w.pending[board])-spared)
 	var longest float64

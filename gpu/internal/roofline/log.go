@@ -14,7 +14,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A record is the type of that name in gpu/cuda/testdata/call.h. One without a kernel ends a unit of work.
+// A record mirrors the struct of that name in gpu/cuda/testdata/call.h, which logs a launch. A record without a kernel
+// marks the end of a unit of work.
 type record struct {
 	Kernel [32]byte
 	Groups uint64
@@ -63,6 +64,7 @@ func TypicalStep(log io.Reader) ([]Launch, error) {
 	return units[len(units)/2], nil
 }
 
+// readLaunch reads one launch from the log, including the member commands of a batched launch.
 func readLaunch(in io.Reader) (l Launch, err error) {
 	err = binary.Read(in, binary.LittleEndian, &l.record)
 	if isBatch := l.Args.Op == 0; err != nil || !isBatch {

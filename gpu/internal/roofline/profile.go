@@ -25,7 +25,7 @@ type profile struct {
 // A line has the counts of one PTX instruction.
 type line struct {
 	Executions float64 // by all warps
-	InSequence float64 // by the warp that has the most
+	InSequence float64 // the executions by the warp that has the most
 	Wavefronts float64 // passes through the load/store unit, which grow with bank conflicts and scattered addresses
 	Misses     float64 // executions that go beyond the L1 cache
 }
@@ -37,8 +37,8 @@ type stream struct {
 	Start, End int64   // relative to the pointer
 	Unique     float64 // touched by one work-group
 	Moved      float64 // between that work-group and the L2 cache
-	// Unshared has, for 1, 2, 4 and more consecutive work-groups, their distinct bytes as a share of their unique ones.
-	// It is empty or zero where that is unknown.
+	// Unshared has an entry for 1, 2, 4 and more consecutive work-groups: the distinct bytes that they touch together,
+	// as a share of the sum of what each touches alone. It is empty or zero where that is unknown.
 	Unshared []float64
 }
 
@@ -92,6 +92,7 @@ func (e *Estimator) profile(module string, shapes map[string]bool) (map[string]*
 	return profiles, nil
 }
 
+// runProfiler runs the profiler on a PTX module for some shapes, and returns a decoder of the resulting profiles.
 func (e *Estimator) runProfiler(module string, shapes []string) (*json.Decoder, error) {
 	file := filepath.Join(e.dir, "kernel.ptx")
 	if err := os.WriteFile(file, []byte(module), 0o600); err != nil {

@@ -6,6 +6,15 @@
 //
 // Only tests and tools use the package, because it runs gcc and the programs of package sass. An Estimator is not safe
 // for concurrent use.
+//
+// # Terms
+//
+//   - A card is a GPU model, and an SM is one of its streaming multiprocessors.
+//   - A work-group is a CUDA thread block. A wave is the set of work-groups that run at the same time.
+//   - A pipe is an execution unit of an SM, such as float32 arithmetic or the tensor cores.
+//   - A line is one PTX instruction, from which the assembler makes machine instructions.
+//   - A stream is a launch's reads or writes through one pointer.
+//   - A launch's shape is its arguments without the addresses.
 package roofline
 
 import (
@@ -104,6 +113,7 @@ func (e *Estimator) analyse(card Card, launches []Launch) ([]analysis, error) {
 	return all, nil
 }
 
+// analyseKernel assembles a PTX module for the card, profiles it for each shape, and stores the analyses in into.
 func (e *Estimator) analyseKernel(card Card, module string, shapes map[string]bool, into map[string]analysis) error {
 	module = sass.NumberLines(module)
 	code, err := sass.Assemble(module, card.Capability)
@@ -121,8 +131,9 @@ func (e *Estimator) analyseKernel(card Card, module string, shapes map[string]bo
 	return nil
 }
 
-// commitmentShare is the time of a run's commitments for each second of metered work. A run hashes at most one byte of
-// its state for 32 ns of work. That takes a core 0.74 ns, and reading the byte from the device an assumed 0.1 ns.
+// commitmentShare is the time that a run spends hashing its state for later checks, for each second of metered work. A
+// run hashes at most one byte for 32 ns of work. Hashing the byte takes a core 0.74 ns, and reading it from the device
+// an assumed 0.1 ns.
 const commitmentShare = (0.74 + 0.1) / 32
 
 // meteredSeconds returns the work that the commands of some launches are billed as, on the default reference GPU.

@@ -40,8 +40,9 @@ func (p *program) group(sm smLimits, counted *profile) group {
 	return g
 }
 
+// demand returns the load that one work-group puts on each pipe of an SM, given the execution counts of its lines.
 func (p *program) demand(counted *profile) (d pipes) {
-	const halfCost = 4 // A product of binary16 with a float32 sum takes as long as so many of int8.
+	const halfCost = 4 // A binary16 multiply-add with a float32 sum costs as much as four of int8.
 	isCounted := map[int]bool{}
 	for i, n := range p.counts(func(line int) float64 { return counted.Lines[line].Executions }) {
 		in := p.Code[i]
@@ -61,7 +62,8 @@ func (p *program) demand(counted *profile) (d pipes) {
 		case "HMMA":
 			d[tensor] += n * in.MultiplyAdds() * halfCost
 		}
-		// A line without an instruction has been merged into a wider access, of which a wavefront serves 64 bits a lane.
+		// The assembler merges adjacent accesses into one wide instruction, so only the line that kept an instruction
+		// is counted. A wavefront serves 64 bits for each lane, so a 128-bit access takes at least two.
 		if isAccess(in.Opcode) && !isCounted[in.Line] {
 			l := counted.Lines[in.Line]
 			isCounted[in.Line] = true

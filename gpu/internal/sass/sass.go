@@ -37,7 +37,8 @@ type Instruction struct {
 
 var ptxInstruction = regexp.MustCompile(`(?m)^\s*[@{]?[!%.]*[a-z].*;`)
 
-// ofWholeFile matches the numbers that depend on the other kernels. Without them, an unchanged kernel stays cached.
+// ofWholeFile matches the labels whose numbers depend on the other kernels in the file. They are removed, so that an
+// unchanged kernel stays cached.
 var ofWholeFile = regexp.MustCompile(`(L__BB|__local_depot)\d+`)
 
 // NumberLines gives each instruction of a module a line number, which its machine instructions then carry.
@@ -86,6 +87,7 @@ func CacheDir() (string, error) {
 	return dir, os.MkdirAll(dir, 0o700)
 }
 
+// writeListing assembles a PTX module, and writes its disassembly to a file.
 func writeListing(file, ptxas, ptx string, capability int) error {
 	dir, err := os.MkdirTemp(filepath.Dir(file), "work")
 	if err != nil {
@@ -120,6 +122,7 @@ func run(dir, program string, args ...string) (string, error) {
 	return string(out), nil
 }
 
+// parse reads a kernel from the listing that writeListing has made.
 func parse(listing string) Kernel {
 	usage, _, _ := strings.Cut(listing, ".target")
 	k := Kernel{

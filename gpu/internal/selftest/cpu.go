@@ -97,6 +97,7 @@ func cpuWholeVectorCommands() []kernel.Command {
 	return all
 }
 
+// cpuWeightMatmuls returns commands for the matmul kernels of each format of weights.
 func cpuWeightMatmuls() (all []kernel.Command) {
 	for _, t := range kernel.WeightTypes() {
 		block := uint32(t.Format().Elements)
@@ -118,6 +119,7 @@ func cpuWeightMatmuls() (all []kernel.Command) {
 	return append(all, forward, Rotated(kernel.F32, kernel.TransA|kernel.AddTo, 8, 32, 64))
 }
 
+// cpuFloatMatmuls returns commands for the kernels of float matmuls.
 func cpuFloatMatmuls() []kernel.Command {
 	all := []kernel.Command{
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: 33, K: 37},
@@ -137,6 +139,7 @@ func cpuFloatMatmuls() []kernel.Command {
 	return all
 }
 
+// cpuRowCommands returns commands for the kernels of norms, softmax, reductions and attention.
 func cpuRowCommands() []kernel.Command {
 	all := []kernel.Command{
 		{Op: kernel.Softmax, M: 2, N: 64}, {Op: kernel.Softmax, M: 2, N: 75}, {Op: kernel.SwiGLU, M: 1, N: 59},
@@ -158,6 +161,7 @@ func cpuRowCommands() []kernel.Command {
 	return all
 }
 
+// cpuImageCommands returns commands for the kernels that work on images, such as convolutions.
 func cpuImageCommands() []kernel.Command {
 	const square, height, width = 1 | 1<<16, 4, 40
 	window := func(stride uint32) [10]uint32 {

@@ -6,17 +6,18 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A LoRA adapter adds a product of low rank to that of a frozen matrix. This file merges the two commands, so that the
-// int8 matmul kernel, mma_rotated, adds the adapter's product as it writes its own result.
+// A LoRA adapter adds a low-rank matmul to the matmul with a frozen matrix. This file fuses the two commands, so that
+// the int8 matmul kernel, mma_rotated, adds the adapter's term as it writes its own result.
 
 // readsDst must match READS_DST in kernels/fast_adapters.cl.
 const readsDst = 32
 
-// maxAdapterBytes leaves the panels of a product room for a tile of the longest lines.
+// maxAdapterBytes limits an adapter's packed operands, so that the scratch memory still has room for one tile of the
+// int8 matmul's own longest rows.
 const maxAdapterBytes = 4 << 20
 
-// adapterBytes returns the scratch memory in which mma_rotated can take over the previous command, or zero if it
-// cannot. That command must be a gemm_shallow whose whole result the current one adds to.
+// adapterBytes returns the scratch memory that mma_rotated needs to fuse the previous command into the current one, or
+// zero if it cannot. The previous command must be a gemm_shallow, to whose whole result the current one adds.
 func (p *Plan) adapterBytes() uint64 {
 	c, last := &p.c, &p.last
 	if p.fast == "" || c.Flags&kernel.AddTo == 0 || last.Op != kernel.Gemm || p.lastFast != gemmShallow {

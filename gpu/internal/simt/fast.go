@@ -124,6 +124,8 @@ func allAligned(c *kernel.Command) bool {
 	return aligned(&c.Dst) && aligned(&c.A) && aligned(&c.B) && aligned(&c.C)
 }
 
+// gemmCandidates returns the fast kernels that could run a GEMM, in order of preference. Unused positions are empty. If
+// eager is set, it includes those for which the GEMM is too small to gain.
 func gemmCandidates(c *kernel.Command, eager bool) (names [4]string) {
 	if c.A.Type != kernel.F32 {
 		return names
@@ -210,6 +212,7 @@ func groupedCandidate(c *kernel.Command) string {
 	return mmaBatch[c.B.Type]
 }
 
+// attentionCandidates is like gemmCandidates for attention.
 func attentionCandidates(c *kernel.Command, eager bool) (names [4]string) {
 	if c.K%16 != 0 || c.K > maxTiledHead || !aligned(&c.A) || !aligned(&c.B) ||
 		c.BaseOp() == kernel.Attention && !aligned(&c.C) {

@@ -18,7 +18,7 @@ func (p *Plan) sdpa() {
 			return more > 0 && p.sdpaScratch(first, uint64(more)+1) > scratchBudget
 		}))
 		if shared := uint64(c.N / c.L); shared < tiles && tiles < left {
-			tiles -= (first + tiles) % shared // The heads of a KV head then add to its gradient in one launch.
+			tiles -= (first + tiles) % shared // Keep the query heads of one KV head in one launch.
 		}
 		p.needScratch(p.sdpaScratch(first, tiles))
 		if p.fast != "" {

@@ -15,7 +15,7 @@ const (
 	tokens, rank                      = 2048, 8
 )
 
-// All returns single kernels, and then a whole step.
+// All returns the workloads: those of single kernels, and then that of a whole training step.
 func All() (all []*Workload) {
 	add := func(name string, build func(*Workload)) {
 		w := &Workload{Name: name}
@@ -119,6 +119,8 @@ func (w *Workload) forward(all []linear, results []matrix, x matrix) {
 	}
 }
 
+// backward adds the backward pass of some linear layers that share the input x. It computes the gradients of their
+// adapters, and sums the gradient of x in gradX.
 func (w *Workload) backward(all []linear, grads []matrix, x, gradX matrix) {
 	sumOverTokens := func(dst kernel.Operand, a, b matrix) {
 		w.add(kernel.Command{
@@ -147,6 +149,7 @@ func (w *Workload) loraStep() {
 	w.optimize(layers * rank * (9*width + 2*kvWidth + 3*hidden))
 }
 
+// layer adds the forward and the backward pass of one transformer layer.
 func (w *Workload) layer(x, grad matrix) {
 	toQKV := []linear{w.newLinear(width, width), w.newLinear(width, kvWidth), w.newLinear(width, kvWidth)}
 	toOutput := []linear{w.newLinear(width, width)}
@@ -183,7 +186,8 @@ func (w *Workload) layer(x, grad matrix) {
 	w.byRows(kernel.Add, y, mixed, grad)
 }
 
-// loss repeats a part of the vocabulary, which takes as long as all of it and needs less memory.
+// loss adds the output projection and the loss. It repeats them for one part of the vocabulary, which takes as long as
+// the whole vocabulary and needs less memory.
 func (w *Workload) loss(x matrix) {
 	const parts = 12
 	head, logits := w.weights(vocabulary/parts, width), w.matrix(vocabulary/parts)

@@ -15,7 +15,7 @@ type Workload struct {
 	Name string
 	// Sizes has the bytes of the buffers, which the commands number from 1.
 	Sizes []uint64
-	// Setup gives the buffers ordinary values, which Commands then keep ordinary however often they run.
+	// Setup fills the buffers with normal, finite numbers. They stay so however often Commands run.
 	Setup, Commands []kernel.Command
 }
 
@@ -59,7 +59,8 @@ func (w *Workload) EstimatedSeconds(model string) float64 {
 	return 0
 }
 
-// buffer adds a buffer, whose words a command without sizes sets.
+// buffer adds a buffer of the given size. The command set, whose sizes and destination are filled in here, initialises
+// it.
 func (w *Workload) buffer(bytes uint64, set kernel.Command) kernel.Operand {
 	w.Sizes = append(w.Sizes, bytes)
 	set.Dst = kernel.Operand{Buffer: kernel.Buffer(len(w.Sizes))}

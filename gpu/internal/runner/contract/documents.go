@@ -23,12 +23,13 @@ type KeepPlan struct {
 	Best map[string]string `json:"best"`
 }
 
-// A KeepPoint keeps the saved variables under a name, in place of any that the name has had.
+// A KeepPoint is a moment at which the job saves its variables as a named checkpoint, replacing any of that name.
 type KeepPoint struct {
 	Name string `json:"name"`
 	// After is the number of samples that have run at the point. It is at least 1, and may exceed the job's.
 	After int `json:"after"`
-	// Metric, unless it is empty, makes the point count only if that metric's mean is the best so far for the name.
+	// Metric, unless it is empty, makes the job save at this point only if that metric's mean is the best so far for
+	// the name.
 	Metric  string `json:"metric"`
 	Highest bool   `json:"highest"`
 	// Start is the position of the first sample of the mean. Samples without the metric do not count.

@@ -15,7 +15,7 @@ const (
 )
 
 const (
-	// WordBytes is the size of each number in a command. Strings and elements are padded to a multiple of it.
+	// WordBytes is the size of each number in a command. Strings and elements are padded to a multiple of this size.
 	WordBytes = 8
 	// MaxCommandBytes limits the commands of one message, which include its graphs and its host inputs.
 	MaxCommandBytes = 128 << 20
@@ -54,7 +54,7 @@ type MessageHeader struct {
 	CommandBytes uint64
 	// Request is the number of the message's request, counting from 1. Zero fits any number.
 	Request uint64
-	// Checksum is that of the request.
+	// Checksum is the checksum of the whole request.
 	Checksum uint64
 	// EndsRequest is 1 in a request's last message.
 	EndsRequest uint64
@@ -71,7 +71,7 @@ type ReplyTrailer struct {
 	Status uint64
 	// IsJournaled is 1 if the journal has all records of the request so far.
 	IsJournaled uint64
-	// Graph is that of a failed command, or -1.
+	// Graph is the number of the graph in a failed command, or -1.
 	Graph                  int64
 	NodeBytes, ReasonBytes uint64
 }
@@ -82,7 +82,7 @@ type JournalHeader struct {
 	Condition uint64
 	// Changes counts the commands of an unfinished request that have loaded, created, written or computed tensors.
 	Changes uint64
-	// Checksum is that of the unfinished request.
+	// Checksum is the checksum of the unfinished request.
 	Checksum uint64
 }
 

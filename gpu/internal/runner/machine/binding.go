@@ -9,10 +9,10 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// maxKeyLen is the most elements of a host input by which plans can be told apart.
+// maxKeyLen is the most elements that a host input may have if a plan is to be specialised on its values.
 const maxKeyLen = 256
 
-// These numbers say in a signature where an input is. A frozen tensor has its serial, which is positive.
+// In a signature, these numbers say where an input is stored. A frozen tensor has its positive serial number instead.
 const (
 	inputOnHost = -iota
 	inputOnDevice
@@ -22,13 +22,14 @@ const (
 // notAnInput is the target of an output that replaces none of the run's inputs.
 const notAnInput = -1
 
-// A binding is the part of a plan that fits it to the tensors of a Store.
+// A binding holds what a Store needs to replay a plan on other tensors: which inputs the plan accepts, and where its
+// outputs go.
 type binding struct {
 	signature []int // the program, followed by the form of each input and the target of each output
 	keys      []key
 	frozen    []int // the serials in the signature
 	outputs   []boundOutput
-	nodes     []string // that have recorded each step
+	nodes     []string // the name of the graph node that recorded each step, for errors
 }
 
 // A key holds the elements of a host input on which the commands of a plan depend, such as a length.
@@ -44,11 +45,12 @@ type boundOutput struct {
 	target      int // the position of the input that it overwrites, or notAnInput
 }
 
-// Run is like Machine.Run for the tensors of the store, and for one of many programs.
+// Run runs one of the store's programs on resident tensors, and returns its outputs. Like Machine.Run, it replays a
+// plan if one fits the inputs, and otherwise calls trace to record one.
 //
-// The slice replaced has, for each output, the tensor whose place it takes or nil. The run may change such a tensor if
-// it is an input, which must not be frozen, and the output is then that same tensor if it can be. All other outputs are
-// new. They get their values as if all at once, after the last read of an input.
+// For each output, replaced has the tensor that the output supersedes, or nil. If that tensor is also an input, it must
+// not be frozen. The run then updates it in place if type and shape agree, and returns it as the output. All other
+// outputs are new. The outputs get their values as if all at once, after the last read of an input.
 func (s *Store) Run(program int, inputs, replaced []*Resident, trace func(inputs []*Value) []*Value) []*Resident {
 	m := s.Machine
 	m.changed = false
@@ -59,7 +61,7 @@ func (s *Store) Run(program int, inputs, replaced []*Resident, trace func(inputs
 	if i := slices.IndexFunc(m.plans, func(p *plan) bool { return p.binding.accepts(s.signature, inputs) }); i >= 0 {
 		old := m.plans[i]
 		m.plans = slices.Insert(slices.Delete(m.plans, i, i+1), 0, old)
-		m.plan = nil // If the replay fails, another trace would risk paying for part of every later run twice.
+		m.plan = nil // If a guard fails, do not record: each later run might be partly paid twice.
 		if outputs, ok := s.replay(old, inputs); ok {
 			m.LargeProducts = m.LargeProducts.Add(old.large)
 			return outputs
@@ -133,6 +135,8 @@ func slotValue(slot int, t array.Type, shape []int) *Value {
 	return newValue(t, shape, &storage{heavy: true, variable: true, refs: 1, block: b})
 }
 
+// traceInputs creates the Value that stands for each input while a plan is traced, and marks the inputs that outputs
+// will overwrite. An input on the device is referred to by its slot.
 func (s *Store) traceInputs(p *plan, inputs []*Resident, targets []int) {
 	m := s.Machine
 	for i, r := range inputs {
@@ -164,7 +168,8 @@ func (s *Store) traceInputs(p *plan, inputs []*Resident, targets []int) {
 	m.inputs, m.inputHash = p.inputs, nil
 }
 
-// originsOf returns the origins of a result that the host computes from some values, which may be nil.
+// originsOf returns the positions of the small host inputs that determine a result which the host computes from some
+// operands. It returns nil if the result also depends on other variable data. An operand may be nil.
 func originsOf(operands []*Value) (origins []int) {
 	for _, v := range operands {
 		if v == nil || !v.store.variable {
@@ -179,8 +184,8 @@ func originsOf(operands []*Value) (origins []int) {
 	return slices.Compact(origins)
 }
 
-// specialize restricts the current plan to runs in which some host inputs have their present elements. Unlike a guard,
-// this is checked before a replay starts, and other elements get a plan of their own.
+// specialize restricts the current plan to runs in which the host inputs at some positions have their current values.
+// Unlike a guard, this condition is checked before a replay starts, and other values get a plan of their own.
 func (m *Machine) specialize(positions []int) {
 	if m.plan == nil {
 		return
@@ -193,7 +198,8 @@ func (m *Machine) specialize(positions []int) {
 	}
 }
 
-// traceOutputs stores the results. The outputs in the module's memory are still nil, and the plan has their elements.
+// traceOutputs records the steps that store a trace's results in the run's outputs, and returns the outputs that are on
+// the device. Those in the module's memory are left nil, and their elements are collected in the plan.
 func (s *Store) traceOutputs(p *plan, inputs []*Resident, results []*Value, targets []int) []*Resident {
 	m := s.Machine
 	if len(results) != len(targets) {
@@ -223,6 +229,8 @@ func (s *Store) traceOutputs(p *plan, inputs []*Resident, results []*Value, targ
 	return outputs
 }
 
+// describeOutput returns the type, shape and place of the output for the result v. The output overwrites the input at
+// the position target only if their types and shapes agree.
 func describeOutput(v *Value, inputs []*Resident, target int) boundOutput {
 	if v == nil || !v.IsTensor() {
 		abort.Errorf("an output is not a tensor")
@@ -282,7 +290,7 @@ func (s *Store) place(b *binding, inputs []*Resident) []*Resident {
 	return outputs
 }
 
-// complete adds the outputs that are in the module's memory.
+// complete fills in the outputs that are in the module's memory, and returns all outputs.
 func (b *binding) complete(outputs []*Resident, onHost []*array.Array) []*Resident {
 	for i, o := range b.outputs {
 		if o.isOnHost {
@@ -293,7 +301,8 @@ func (b *binding) complete(outputs []*Resident, onHost []*array.Array) []*Reside
 	return outputs
 }
 
-// replay returns the outputs, unless a guard fails now or has failed before.
+// replay runs a plan's recorded steps on new inputs, and returns the outputs. It reports false if a guard fails, or has
+// failed in an earlier replay.
 func (s *Store) replay(p *plan, inputs []*Resident) (outputs []*Resident, ok bool) {
 	if p.diverged {
 		return nil, false

@@ -5,8 +5,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The methods in this file are shortcuts for dense float32 tensors on the device, outside Run. An operation on a small
-// tensor takes the device about a microsecond, and each allocation takes a module a third of that.
+// The methods in this file are shortcuts for dense float32 tensors on the device, for use outside Run. They avoid
+// allocations, because an operation on a small tensor takes the device only about a microsecond, and each allocation in
+// a Wasm module costs a third of that.
 
 // A denseValue holds a value and its strides in one allocation.
 type denseValue struct {
@@ -14,6 +15,7 @@ type denseValue struct {
 	room [4]int
 }
 
+// init makes d a row-major view of s from offset on, and returns it. A small rank needs no allocation for the strides.
 func (d *denseValue) init(t array.Type, shape []int, s *storage, offset int) *Value {
 	d.Type = t
 	d.Shape = shape

@@ -12,8 +12,8 @@ import (
 var ErrNotFinite = errors.New("a gradient or the new state is not finite")
 
 // RequireFinite aborts with ErrNotFinite unless the sum of the squares of all checked elements is finite, as Adam's
-// second moment must be. It returns the vector carried on the host, so that one download serves both purposes. A
-// Store's run that checks nothing downloads nothing.
+// second moment must be. The test needs a download, so the vector carried travels with it, and is returned in the
+// module's memory. In a Store's run with nothing to check, carried stays on the device.
 func (m *Machine) RequireFinite(carried *Value, checked []*Value) *Value {
 	if m.store != nil && len(checked) == 0 {
 		return m.Reshape(carried, carried.Len())

@@ -14,6 +14,9 @@
 //   - The arena is the device memory for intermediate results.
 //   - A plan is the trace of one run, and a guard is a condition under which that trace holds.
 //   - A Store keeps tensors between runs. Each of those is called a resident.
+//   - A frozen resident is a constant weight, which plans may refer to directly.
+//   - A slot is a placeholder buffer for an input or output of a Store's run, so that a plan fits other tensors too.
+//   - A signature describes the shapes and places of a run's inputs, and selects the plan to replay.
 package machine
 
 import (
@@ -182,7 +185,7 @@ func (m *Machine) emit(cmds ...kernel.Command) {
 	m.pending = append(m.pending, cmds...)
 }
 
-// makeRoom counts some commands towards the current list, or towards a new one if they do not fit.
+// makeRoom accounts for some commands in the current command list. If they do not fit, it starts a new list first.
 func (m *Machine) makeRoom(commands int, cost kernel.Cost) {
 	total := m.cost.Add(cost)
 	if len(m.pending)+commands > kernel.MaxCommands || total.FLOP > kernel.MaxFLOP || total.Bytes > kernel.MaxBytes {

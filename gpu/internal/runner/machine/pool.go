@@ -8,11 +8,14 @@ import (
 )
 
 const (
-	// maxPacked is the size in bytes up to which tensors share buffers, of which a task may have only 65,536.
+	// maxPacked is the size in bytes up to which several tensors share one buffer, because a task may have only 65,536
+	// buffers.
 	maxPacked = 64 << 10
-	// idleAllowance is the size in bytes of the spare buffers that may stay although another one is allocated.
+	// idleAllowance is the total size in bytes of the spare buffers that the pool keeps when it has to allocate a new
+	// one.
 	idleAllowance = 64 << 20
-	// maxIdleAge is the number of calls of age that a spare buffer outlasts. Snapshots include it meanwhile.
+	// maxIdleAge is the number of calls of age after which an unused spare buffer is freed. Until then, it makes
+	// snapshots larger.
 	maxIdleAge = 16
 	// maxIdleBuffers bounds the search for a spare buffer.
 	maxIdleBuffers = 4096
@@ -69,7 +72,7 @@ func (p *pool) give(b block) {
 	p.freeWhile(func() bool { return len(p.idle) > maxIdleBuffers })
 }
 
-// makeRoom frees spare buffers before an allocation, so that they hardly add to the peak of device memory.
+// makeRoom frees spare buffers before an allocation, so that they add little to the peak use of device memory.
 func (p *pool) makeRoom(size uint64) {
 	limit := max(p.idleBytes-min(size, p.idleBytes), idleAllowance)
 	p.freeWhile(func() bool { return p.idleBytes > limit })
@@ -96,7 +99,7 @@ func (p *pool) freeWhile(condition func() bool) {
 	}
 }
 
-// firstSlot is the first of the handles that stand for the tensors of the current run. A device counts its own from 1.
+// firstSlot is the first buffer handle that stands for a slot. It is far above the real handles, which count from 1.
 const firstSlot kernel.Buffer = 1 << 31
 
 // A relocator is the device of a Store's machine. Plans name the inputs and outputs of a run by their slots, so that

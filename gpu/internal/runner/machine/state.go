@@ -47,8 +47,8 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 // Variables lists the variables in the order of their first use.
 func (m *Machine) Variables() []Variable { return m.variables }
 
-// CopyVariables copies variables between two runs, and returns the copies, which no run can reach. It overwrites the
-// copies of an earlier call, whose variables must be the first of these.
+// CopyVariables makes a backup of variables between two runs, in buffers that no run can change. To reuse the buffers
+// of an earlier call, pass its result as copies. The variables of that call must then be a prefix of variables.
 func (m *Machine) CopyVariables(copies, variables []Variable) []Variable {
 	commands := make([]kernel.Command, len(variables))
 	for i, v := range variables {

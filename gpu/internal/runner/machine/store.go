@@ -18,7 +18,7 @@ type Store struct {
 	pool    *pool
 	serials int // of the frozen tensors so far
 
-	// These fields describe the current run. They are kept for their memory.
+	// These fields describe the current run. They are in the Store so that their memory is reused.
 	runs      int
 	signature []int
 }
@@ -86,8 +86,9 @@ func (s *Store) Zero(r *Resident) {
 	}
 }
 
-// Freeze returns a tensor that stays a constant. The weight must be an initializer or a result of Q80Weight that no run
-// reads itself. Only floating-point weights gain by this, so any other is loaded.
+// Freeze returns a resident tensor for a weight that will never change. The weight must be a model's initializer or a
+// result of Q80Weight, and no run may read it directly. Freezing helps only floating-point weights, so any other weight
+// becomes an ordinary tensor, as with Load.
 func (s *Store) Freeze(weight *Value) *Resident {
 	if staysOnHost(weight.Type, weight.Shape) || weight.Type != array.Float32 {
 		return s.Load(weight)

@@ -2,7 +2,8 @@ package machine
 
 import "idlemesh/gpu/kernel"
 
-// A CPU prepacks a right operand only if it is a whole row-major buffer, with whole panels and a limited width.
+// A CPU prepacks a matmul's right operand only if that is a whole row-major buffer, whose width is a multiple of
+// panelColumns and at most maxPrepackedColumns.
 const panelColumns, maxPrepackedColumns = 16, 1 << 13
 
 // prepackable returns b, or a row-major copy that replaces it on the device if it is a transposed weight.

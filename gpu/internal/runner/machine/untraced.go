@@ -43,11 +43,12 @@ func (m *Machine) Download(v *Value, start int, data []byte) {
 	abort.On(m.device.Read(o.Buffer, o.Offset+4*uint64(start), data))
 }
 
-// Address returns where the dense tensor v is, for a host function. The caller must Flush before that reads it.
+// Address returns the device address of the dense tensor v, to be passed to a host function. The caller must call Flush
+// before that function reads the tensor.
 func (m *Machine) Address(v *Value) kernel.Operand { return m.operand(v) }
 
-// Emit queues a command whose operands Dst, A, B and C are the given values, which may be nil. The command says as
-// which type it takes their words. A value that it writes must be dense.
+// Emit queues a command whose operands Dst, A, B and C are the given values, which may be nil. The command decides
+// whether their words are floats or integers. A value that the command writes must be dense.
 func (m *Machine) Emit(c kernel.Command, operands ...*Value) {
 	for i, v := range operands {
 		if v != nil {
@@ -67,7 +68,8 @@ func (m *Machine) Store(dst, src *Value) {
 	}
 	shape, strides := array.Coalesce(dst.Shape, dst.strides, src.strides)
 	to, from := strides[0], strides[1]
-	// The kernel copies a matrix with dense rows. Those come from the last axis, or else have one element each.
+	// The copy kernel needs a matrix with contiguous rows. The last axis forms the rows if it is contiguous, and
+	// otherwise each row is one element.
 	columns := 1
 	if last := len(shape) - 1; to[last] == 1 {
 		if from[last] != 1 {

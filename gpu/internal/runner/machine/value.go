@@ -44,8 +44,8 @@ type storage struct {
 	counted  bool // by the current call of PersistentBytes
 	isTarget bool // it is an input of a Store's run that the run may overwrite
 	refs     int
-	// origins has the positions of the small host inputs of a Store's run from which alone a variable storage follows.
-	// It is nil if the storage depends on any other elements.
+	// origins lists the positions of the small host inputs of a Store's run that determine this storage's contents. It
+	// is nil if the contents also depend on other variable data.
 	origins []int
 
 	hostBytes int // counted in Machine.hostBytes

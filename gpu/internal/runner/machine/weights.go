@@ -18,7 +18,7 @@ const (
 	// directBytes is the size from which a weight bypasses the module's memory, if the device supports that.
 	directBytes = 32 << 10
 	stagingLen  = 1 << 17 // elements that pass through the module's memory at a time
-	// maxLiterals bounds the buffers of a Store whose graphs bring new numbers for as long as it lasts.
+	// maxLiterals bounds the buffers that hold scalar constants. A long-lived Store may see new constants without end.
 	maxLiterals = 1 << 10
 )
 

@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The client finds the operators in this file in traced graphs, where each takes several passes over memory. Their
-// arguments are described in package contract.
+// The operators in this file are fused forms of patterns that would each take several passes over memory. The Python
+// client substitutes them in the graphs that it traces. Package contract describes their arguments.
 
 func layerOperators() []operator {
 	return []operator{single("SwiGLU", swiGLU), {"SwiGLUBackward", swiGLUBackward}, single("Rotary", rotary)}

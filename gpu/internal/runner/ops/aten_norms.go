@@ -7,7 +7,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The client finds the operators in this file in traced graphs. Their arguments are described in package contract.
+// The Python client substitutes the operators in this file for patterns in the graphs that it traces. Package contract
+// describes their arguments.
 
 func fusedNormOperators() []operator {
 	return []operator{single("RMSNorm", fusedRMSNorm), single("RMSNormBackward", rmsNormBackward), single("Norms", norms)}

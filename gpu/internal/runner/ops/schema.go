@@ -24,7 +24,8 @@ func CheckSchemas(g *graph.Graph) (err error) {
 	return err
 }
 
-// checkSchema takes the inputs of a node without the attribute args in the schema's order.
+// checkSchema checks one node against its operator's arguments. If the node lacks the attribute args, its inputs are
+// taken to be in the schema's order.
 func checkSchema(n *graph.Node, schema []contract.Argument) error {
 	names := n.Attribute("args").Strings
 	for _, name := range names {

@@ -25,6 +25,7 @@ var clang = &language{
 	submitAll: "mesh_submit_all", mxfp4: "mesh_mxfp4",
 }
 
+// cTables generates the C definitions of the kernels' enums.
 func cTables() *file {
 	f := newFile(`// This part of idlemesh.h has the kernels' functions, and the notes for error messages.
 //
@@ -44,6 +45,7 @@ func cTables() *file {
 	return f
 }
 
+// cBuilders generates the C builder for each kernel.
 func cBuilders() *file {
 	f := newFile(`// This part of idlemesh.h has a builder for every kernel. It takes named fields, and the others are zero:
 //

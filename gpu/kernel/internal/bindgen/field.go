@@ -13,7 +13,8 @@ type field struct {
 	length int // of an array, or 0
 	doc    string
 	stores []store // empty if only the stores of other fields read this one
-	// sample holds a valid value for the tests, or one for each element of an array. That of an operand is its type.
+	// sample holds a valid value for the generated tests, or one for each element of an array. For an operand, it holds
+	// the element type.
 	sample []any
 }
 
@@ -59,7 +60,7 @@ func (f field) through(helper string, args ...any) field {
 	return f
 }
 
-// of makes the builder set the type of an operand.
+// of makes the builder give an operand the element type t, unless the author has set another.
 func (f field) of(t kernel.DType) field { return f.through("defaultType", t).about(typeName(t)) }
 
 func operand(slot, name string) field { return scalar(slot, name, "Operand", member(name), kernel.F32) }

@@ -25,7 +25,8 @@ var golang = &language{
 
 func kernelPath() string { return reflect.TypeFor[kernel.Command]().PkgPath() }
 
-// goTables defines the enums as string types, because an integer type would accept untyped constants such as flags.
+// goTables generates the Go enums. They are string types, because an integer type would accept untyped constants such
+// as flags.
 func goTables() *file {
 	f := newFile("package op")
 	for _, e := range enums {
@@ -44,6 +45,7 @@ func goTables() *file {
 	return f
 }
 
+// goBuilders generates the Go builder for each kernel.
 func goBuilders() *file {
 	f := newFile(fmt.Sprintf("package op\n\nimport %q", kernelPath()))
 	for _, s := range signatures() {

@@ -36,6 +36,7 @@ func snake(name string) string {
 	return strings.ToLower(wordStart.ReplaceAllString(properCase.Replace(name), "${1}_$2"))
 }
 
+// expression returns the code, in this language, for the value of a store.
 func (l *language) expression(value any) string {
 	switch v := value.(type) {
 	case member:
@@ -99,7 +100,8 @@ func (s signature) summary() string {
 	return first
 }
 
-// comment starts with the field's slots, because the kernel's specification uses their names.
+// comment returns the field's comment in generated code. It starts with the command slots that the field sets, because
+// the kernel's specification uses their names.
 func (f field) comment() string {
 	if len(f.stores) == 0 {
 		return f.doc

@@ -33,6 +33,7 @@ func (l *language) fieldNotes() (notes []note) {
 	return notes
 }
 
+// hints returns the notes that explain type numbers and common refusals of the device, in this language's spelling.
 func (l *language) hints() (notes []note) {
 	for _, phrase := range []string{"has type", "must have"} {
 		for t := range 256 {

@@ -28,6 +28,7 @@ func rustNotes() *file {
 	return f
 }
 
+// rustBuilders generates the Rust builder for each kernel.
 func rustBuilders() *file {
 	const derive = "#[derive(Clone, Copy, Debug, Default, PartialEq)]"
 	f := newFile(`//! A typed builder for every kernel. A module gets the version of the kernel table that its builders need.
