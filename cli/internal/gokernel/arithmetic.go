@@ -21,7 +21,7 @@ func normalize(kind types.BasicKind, x term) term {
 	return apply(and, x, word(1<<bitsOf(kind)-1))
 }
 
-// bySign returns the operation that suits a kind of number.
+// bySign returns the signed or the unsigned variant of an operation, whichever suits the kind of number.
 func bySign(kind types.BasicKind, signed, unsigned operation) operation {
 	if has(kind, types.IsUnsigned) {
 		return unsigned
@@ -68,6 +68,7 @@ func (t *translator) binary(op token.Token, left, right operand) operand {
 	return scalar(left.typ, normalize(kind, apply(o, x, y)))
 }
 
+// divideIntegers emits Go's / or % for integers, including the fault for a zero divisor.
 func (t *translator) divideIntegers(op token.Token, kind types.BasicKind, x, y term) term {
 	y = t.atom(y)
 	divisor, isConstant := y.bits()
@@ -84,7 +85,7 @@ func (t *translator) divideIntegers(op token.Token, kind types.BasicKind, x, y t
 	if !mayOverflow || isConstant && !y.isConstant(math.MaxUint64) {
 		return normalize(kind, apply(bySign(kind, divide, divideU), x, y))
 	}
-	// Wasm traps where the smallest integer divided by -1 wraps in Go.
+	// Dividing the smallest integer by -1 wraps in Go but traps in Wasm, so a divisor of -1 negates instead.
 	x = t.atom(x)
 	quotient := t.newLocal(x.kind)
 	t.ifElse(apply(equal, y, constant(y.kind, math.MaxUint64)),
@@ -93,7 +94,7 @@ func (t *translator) divideIntegers(op token.Token, kind types.BasicKind, x, y t
 	return quotient
 }
 
-// divideByPowerOfTwo avoids the instruction, which takes up to 64 units of fuel.
+// divideByPowerOfTwo emits / or % as shifts and masks, because a division instruction costs up to 64 units of fuel.
 func (t *translator) divideByPowerOfTwo(op token.Token, kind types.BasicKind, x term, divisor uint64) term {
 	count, mask := constant(x.kind, uint64(bits.TrailingZeros64(divisor))), constant(x.kind, divisor-1)
 	if has(kind, types.IsUnsigned) || x.isBelow(math.MaxInt32) {
@@ -113,7 +114,8 @@ func (t *translator) divideByPowerOfTwo(op token.Token, kind types.BasicKind, x 
 	return apply(shiftRight, apply(add, x, bias), count)
 }
 
-// shift shifts all bits out where Wasm would take the count modulo the width.
+// shift emits << or >>. A count of at least the width shifts all bits out, as in Go, whereas Wasm's instruction would
+// take the count modulo the width.
 func (t *translator) shift(op token.Token, left, right operand) term {
 	kind := kindOf(left.typ)
 	x, count := t.read(left)[0], t.read(right)[0]
@@ -162,6 +164,7 @@ func (t *translator) complexBinary(op token.Token, left, right operand) operand 
 	return t.convert(operand{typ: wide, terms: parts}, left.typ)
 }
 
+// areEqual returns the term for left == right, which compares structs and arrays leaf by leaf.
 func (t *translator) areEqual(left, right operand) term {
 	if kindOf(left.typ) == types.UntypedNil {
 		left, right = right, left
@@ -212,6 +215,7 @@ func (t *translator) isNil(o operand) term {
 	return word(0)
 }
 
+// convert translates the Go conversion typ(o).
 func (t *translator) convert(o operand, typ types.Type) operand {
 	from, to := kindOf(o.typ), kindOf(typ)
 	switch {

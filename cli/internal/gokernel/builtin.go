@@ -6,6 +6,7 @@ import (
 	"go/types"
 )
 
+// builtin translates a call of one of Go's built-in functions, and refuses those that a kernel cannot have.
 func (t *translator) builtin(name string, e *ast.CallExpr) []operand {
 	switch name {
 	case "panic":
@@ -36,6 +37,7 @@ func (t *translator) builtin(name string, e *ast.CallExpr) []operand {
 	return []operand{t.builtinOfValues(name, t.values(e.Args), t.typeOf(e))}
 }
 
+// builtinOfValues translates real, imag, complex, len, cap, copy, min or max, whose arguments have been evaluated.
 func (t *translator) builtinOfValues(name string, arguments []operand, typ types.Type) operand {
 	x := arguments[0]
 	switch name {
@@ -78,7 +80,8 @@ func arrayOf(typ types.Type) *types.Array {
 	return array
 }
 
-// forBytes calls do with the size of n elements. It skips an empty slice, whose pointer may be in no window.
+// forBytes calls do to emit an operation on n elements, and passes it their size in bytes. The emitted code skips the
+// operation if n is zero, because the pointer of an empty slice may be invalid.
 func (t *translator) forBytes(n term, element types.Type, do func(size term)) {
 	size := t.atom(apply(multiply, n, word(sizeOf(element))))
 	t.ifElse(size, func() { do(size) }, nil)
@@ -114,7 +117,8 @@ func (t *translator) makeSlice(e *ast.CallExpr) operand {
 	return s.as(typ)
 }
 
-// panicReason returns the text of a panic. The item ends there, so any other value is not even computed.
+// panicReason returns the message for a call of panic with the argument e. A panic ends the item, so an argument that
+// is not a constant text is never evaluated.
 func (t *translator) panicReason(e ast.Expr) string {
 	const longest = 200
 	value := t.info().Types[e].Value

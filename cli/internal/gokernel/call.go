@@ -33,6 +33,7 @@ func (t *translator) namedFunction(e ast.Expr) *closure {
 	return nil
 }
 
+// call translates a call expression, which may be a conversion, a built-in function, an intrinsic or a call to inline.
 func (t *translator) call(e *ast.CallExpr) []operand {
 	if t.info().Types[e.Fun].IsType() {
 		return []operand{t.convert(t.evaluate(e.Args[0]), t.typeOf(e))}
@@ -82,7 +83,7 @@ func (t *translator) values(list []ast.Expr) (all []operand) {
 	return all
 }
 
-// arguments evaluates those of a call, and gathers the variadic ones in a slice.
+// arguments evaluates the arguments of a call, and gathers the variadic ones in a slice.
 func (t *translator) arguments(e *ast.CallExpr) []operand {
 	all := t.values(e.Args)
 	signature := t.typeOf(e.Fun).Underlying().(*types.Signature)
@@ -143,7 +144,8 @@ func (t *translator) frameOf(f *closure) (*frame, *types.Signature) {
 	return callee, signature
 }
 
-// inline emits the body of a function, and returns its results. Those in memory are in the given places, if any.
+// inline emits the body of a function at its call, and returns its results. If places is not nil, a result that lives
+// in memory is stored directly in the corresponding place.
 func (t *translator) inline(f *closure, arguments, places []operand) []operand {
 	callee, signature := t.frameOf(f)
 	for caller := t.frame; caller != nil; caller = caller.caller {
@@ -196,8 +198,9 @@ func (t *translator) inline(f *closure, arguments, places []operand) []operand {
 	return results
 }
 
-// shareScope restarts the translation if the scope at a depth is that of a call, such as that of a constructor. The
-// call's variables then belong to the caller's block, as if its body stood there, and may not outlive that block.
+// shareScope handles a pointer that would outlive the scope at the given depth. If that scope belongs to an inlined
+// call, as when a constructor returns &T{}, shareScope restarts the translation with a hint. The call's variables then
+// belong to the caller's block, as if the body stood there, and may live as long as that block.
 func (t *translator) shareScope(depth int) {
 	var call *frame
 	for f := t.frame; f.caller != nil; f = f.caller {
@@ -215,7 +218,8 @@ func (t *translator) shareScope(depth int) {
 	}
 }
 
-// onlyReturn returns the last statement of a function whose results need no variables, and otherwise nil.
+// onlyReturn returns a function's return statement if it is the only one and comes last, and the results are unnamed
+// and not large. Inlining such a function needs no result variables. Otherwise onlyReturn returns nil.
 func (t *translator) onlyReturn(body *ast.BlockStmt, signature *types.Signature) *ast.ReturnStmt {
 	for v := range signature.Results().Variables() {
 		if v.Name() != "" || t.isLarge(t.frame.types.substitute(v.Type())) {
@@ -236,7 +240,8 @@ func (t *translator) onlyReturn(body *ast.BlockStmt, signature *types.Signature)
 	return returns[0]
 }
 
-// declareResults runs in the caller's scope, because the results outlast the callee's.
+// declareResults creates the result variables of the call that is being inlined. It runs in the caller's scope, because
+// the results outlive the callee's scope.
 func (t *translator) declareResults(signature *types.Signature, places []operand) {
 	f := t.frame
 	for i := range signature.Results().Len() {

@@ -81,6 +81,7 @@ func (t *translator) encodeBody() (body []byte, lines []custom.Line) {
 	return append(body, byte(opEnd)), lines
 }
 
+// appendTo appends the instruction in Wasm's binary encoding.
 func (in instruction) appendTo(b []byte) []byte {
 	if in.op > 0xff {
 		b = append(b, byte(in.op>>8))

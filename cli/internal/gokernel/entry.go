@@ -10,7 +10,7 @@ import (
 // This file implements the calling convention of array.Map, which docs/reference/go-kernels.md describes. Each Go
 // parameter becomes two arguments, an i32 source and an i64 detail.
 
-// These sources of a number are not addresses.
+// A source is usually the address of an argument's elements. These small values stand for arguments without memory.
 const (
 	sourceIsDetail   = 0
 	sourceIsPosition = 1
@@ -83,7 +83,8 @@ func (t *translator) parameter(v *types.Var, item, source, detail term) operand 
 	return scalar(typ, value)
 }
 
-// position returns the element of a broadcast argument that belongs to the item.
+// position returns the index of the item's element in a broadcast argument. The detail packs a divisor and a modulus,
+// and the index is item / divisor % modulus. A detail of zero means that the index is the item's number.
 func (t *translator) position(item, detail term) term {
 	divisor, modulus := wrap(apply(shiftRightU, detail, constant(i64, 32))), wrap(detail)
 	position := t.newLocal(i32)
@@ -104,7 +105,7 @@ func fromBits(kind valueType, bits term) term {
 	return resize(bits, kind)
 }
 
-// row returns the places of the results.
+// row lays out the kernel's results in the item's row, and returns an operand for the memory of each.
 func (t *translator) row(signature *types.Signature) (places []operand) {
 	var offset uint32
 	for v := range signature.Results().Variables() {

@@ -7,8 +7,9 @@ import (
 	"go/types"
 )
 
-// hoist runs the calls within some expressions, in their order, and keeps the results for evaluate. What remains of the
-// expressions has no effects, so its terms stay valid. The Go compiler also reads variables after such calls.
+// hoist emits the calls within some expressions, in source order, and keeps their results for evaluate. The rest of the
+// expressions then has no side effects, so no call can invalidate a term that has not been emitted yet. This matches
+// the Go compiler, which also reads an expression's variables after its calls.
 func (t *translator) hoist(expressions ...ast.Expr) {
 	var calls []ast.Expr
 	visit := func(n ast.Node) bool {
@@ -38,6 +39,7 @@ func (t *translator) hoist(expressions ...ast.Expr) {
 	}
 }
 
+// mayHaveEffects reports whether e must be hoisted: it is a call that may have side effects, or a && or ||.
 func (t *translator) mayHaveEffects(e ast.Expr) bool {
 	call, ok := e.(*ast.CallExpr)
 	if !ok {
@@ -107,6 +109,7 @@ func (t *translator) as(o operand, typ types.Type) operand {
 // number evaluates an expression that has one leaf.
 func (t *translator) number(e ast.Expr) term { return t.read(t.evaluate(e))[0] }
 
+// evaluateOperator translates an expression that is not a constant or a call, according to its kind of syntax node.
 func (t *translator) evaluateOperator(e ast.Expr) operand {
 	if f := t.namedFunction(e); f != nil {
 		return scalar(t.typeOf(e), term{function: f})
@@ -138,6 +141,7 @@ func (t *translator) evaluateOperator(e ast.Expr) operand {
 	return operand{}
 }
 
+// constantOf returns the operand for a Go constant of the given type.
 func (t *translator) constantOf(typ types.Type, value goconstant.Value) operand {
 	float := func(kind types.BasicKind, value goconstant.Value) term {
 		x, _ := goconstant.Float64Val(value)
@@ -193,7 +197,7 @@ func (t *translator) selector(e *ast.SelectorExpr) operand {
 	return t.follow(t.evaluate(e.X), selection.Index())
 }
 
-// follow selects fields, through any pointers.
+// follow selects a path of nested struct fields, and dereferences the pointers on the way.
 func (t *translator) follow(o operand, path []int) operand {
 	for _, index := range path {
 		o = t.field(t.pointee(o), index)
@@ -209,6 +213,7 @@ func (t *translator) pointee(o operand) operand {
 	return o
 }
 
+// unary translates the operators &, !, ^, - and +.
 func (t *translator) unary(e *ast.UnaryExpr) operand {
 	x := t.evaluate(e.X)
 	if e.Op == token.AND {

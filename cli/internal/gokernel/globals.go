@@ -17,8 +17,8 @@ type escapeSite struct {
 	readAt token.Pos
 }
 
-// global returns the value of a package-level variable. A kernel cannot see the module's memory, so that must be the
-// value of its initializer.
+// global returns the value of a package-level variable. A kernel cannot see the module's memory, so the variable must
+// never change, and the kernel gets the value of its initializer.
 func (t *translator) global(v *types.Var) operand {
 	name := globalName{v.Pkg().Path(), v.Name()}
 	if o, ok := t.globals[name]; ok {
@@ -51,7 +51,8 @@ func (t *translator) global(v *types.Var) operand {
 	return o
 }
 
-// findChanges refuses a variable that any code assigns to, and reports whether some obtains a pointer into it.
+// findChanges refuses a package-level variable that any code in the program assigns to. It reports whether some code
+// takes a pointer into the variable, and records those places for checkExposures.
 func (t *translator) findChanges(v *types.Var, name globalName) (isExposed bool) {
 	for _, listed := range t.packages {
 		mayRefer := v.Exported() && slices.Contains(listed.Imports, name.path)
@@ -75,8 +76,9 @@ func (t *translator) findChanges(v *types.Var, name globalName) (isExposed bool)
 	return isExposed
 }
 
-// checkExposures accepts a pointer into a variable only within a function that has been translated, because that has
-// been checked not to write through it.
+// checkExposures returns an error for each package-level variable that a kernel reads, and that might change through a
+// pointer. Such a pointer is accepted only in a function that was inlined into a kernel and cannot pass it on, because
+// the translation has checked that the function does not write through it.
 func (p *program) checkExposures() (err error) {
 	reported := map[string]bool{}
 	for _, e := range p.exposed {

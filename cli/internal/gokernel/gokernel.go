@@ -15,7 +15,14 @@
 //   - An own kernel is a function that a module brings, and that a device runs once for each of many items.
 //   - A leaf is one of the scalars into which a type is flattened, such as the pointer or the length of a slice.
 //   - A term is the code of one leaf that has not been emitted yet, so that it can still be folded or dropped.
-//   - A window is the range of memory that a pointer is known to point into.
+//   - An operand is a Go value or variable during translation: a term for each leaf, or an address in memory.
+//   - A large type has too many leaves for Wasm locals, so its values are always in memory.
+//   - A window is a fixed range of the kernel's addresses, such as its stack, its constants or its inputs.
+//   - A region is what is known about a pointer's target: its window, its scope, and whether it is read-only.
+//   - An item's row is the memory in which the item stores its results.
+//   - To hoist is to emit the calls within an expression before the rest of it.
+//   - To refuse is to fail the translation with a compile error. To fault is to end an item at run time, as a panic
+//     does.
 //   - A hint is what one attempt at a translation has learnt for the next.
 //   - The prelude is the package of those operators that are themselves written in Go.
 package gokernel
@@ -86,8 +93,9 @@ func Translate(listing []byte, overlay map[string]string, module []byte) ([]Kern
 	return kernels, nil
 }
 
-// isLinked reports whether a module may have a function. Its table of symbols names each one, and array.Map finds a
-// kernel's name there. A longer name with the same beginning only keeps a kernel that is not needed.
+// isLinked reports whether the linker may have kept a function in the compiled module. It searches the module's bytes
+// for the function's name, which the Go symbol table contains. A longer name with the same prefix gives a false
+// positive, which only costs an unneeded kernel.
 func isLinked(module []byte, listed *listedPackage, function string) bool {
 	return module == nil || bytes.Contains(module, []byte(cmp.Or(symbolPrefix(listed), "main.")+function))
 }

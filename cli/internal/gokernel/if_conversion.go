@@ -2,7 +2,7 @@ package gokernel
 
 import "slices"
 
-// maxSpeculated limits the instructions that an if statement computes in vain once it is a select.
+// maxSpeculated limits the instructions that run speculatively when an if statement is converted to a select.
 const maxSpeculated = 16
 
 // convertIf turns the if that has just been emitted into a select, if each of its branches at most assigns a cheap
@@ -35,7 +35,8 @@ func isNoCheapAssignment(code []instruction) bool {
 	return last < 1 || code[last].op != opLocalSet || code[last].operand != last || slices.ContainsFunc(code, isCostly)
 }
 
-// isCostly reports whether an instruction takes long, or relies on a check that its branch's condition has made.
+// isCostly reports whether an instruction must not run speculatively. Either it is slow, or it could trap without the
+// condition that guards it, as a load or a division can.
 func isCostly(in instruction) bool {
 	for _, o := range [...]operation{divide, divideU, remainder, remainderU, squareRoot} {
 		if slices.Contains([]opcode{o.on(i32), o.on(i64), o.on(f32), o.on(f64)}, in.op) {

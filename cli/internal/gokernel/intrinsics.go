@@ -4,7 +4,8 @@ import (
 	"strings"
 )
 
-// intrinsic returns the results of a function that is an instruction.
+// intrinsic translates a call of a library function that maps directly to Wasm instructions or to a host import. It
+// reports false for any other function.
 func (t *translator) intrinsic(f *closure, arguments []operand) (results []operand, ok bool) {
 	if f.declared == nil || len(arguments) == 0 {
 		return nil, false
@@ -33,6 +34,7 @@ func (t *translator) isInside(path, function string) bool {
 	return decl != nil && t.frame.body == decl.Body
 }
 
+// mathIntrinsic translates the functions of package math that are single Wasm instructions.
 func (t *translator) mathIntrinsic(name string, arguments []operand) (result term, ok bool) {
 	reinterpreted := map[string]valueType{
 		"Float32bits": i32, "Float64bits": i64, "Float32frombits": f32, "Float64frombits": f64,
@@ -56,14 +58,15 @@ func (t *translator) mathIntrinsic(name string, arguments []operand) (result ter
 		}
 	}
 	result = apply(o, wide...)
-	// On float32 values, each of these rounds to the result of the float32 instruction, which a GPU runs much faster.
+	// If all arguments are widened float32 values, the float32 instruction gives the same result after rounding. A GPU
+	// runs that instruction much faster, so it is kept as the narrow form.
 	if len(narrow) == len(wide) {
 		result.narrow, result.isExact = new(apply(o, narrow...)), o != squareRoot
 	}
 	return result, true
 }
 
-// bitsIntrinsic covers the widths 32 and 64. The others are cheap in their source.
+// bitsIntrinsic translates functions of math/bits for 32 and 64 bits. The other widths are cheap to inline from source.
 func (t *translator) bitsIntrinsic(name string, arguments []operand) (result term, ok bool) {
 	if bitsOf(kindOf(arguments[0].typ)) < 32 {
 		return term{}, false

@@ -101,7 +101,7 @@ func fieldsOf(s *types.Struct) []*types.Var { return slices.Collect(s.Fields()) 
 // isLarge reports whether the values of a type are always in memory.
 func (t *translator) isLarge(typ types.Type) bool { return t.countLeaves(typ) > maxLeaves }
 
-// countLeaves counts up to a little more than maxLeaves.
+// countLeaves returns the number of a type's leaves. It stops counting soon after maxLeaves.
 func (t *translator) countLeaves(typ types.Type) (n int) {
 	switch u := typ.Underlying().(type) {
 	case *types.Array:

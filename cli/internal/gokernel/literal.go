@@ -13,7 +13,8 @@ type member struct {
 	value ast.Expr
 }
 
-// members returns what a literal sets, and the type that holds it, which is an array for a slice.
+// members returns the elements or fields that a composite literal sets, and the type that stores them. For a slice
+// literal, that type is the backing array.
 func (t *translator) members(e *ast.CompositeLit, typ types.Type) (all []member, storage types.Type) {
 	t.countLeaves(typ) // This refuses a map.
 	structure, isStruct := typ.Underlying().(*types.Struct)

@@ -64,8 +64,8 @@ func (t *translator) simplify(reads []int) {
 
 func (in instruction) usesLocal() bool { return in.op >= opLocalGet && in.op <= opLocalTee }
 
-// lastUses returns the index of the instruction after which each local is free. A local that a loop uses, and that has
-// been set before it, lives until the loop's end.
+// lastUses returns, for each local, the index of the last instruction at which it is live. A local that is set before a
+// loop and used inside it stays live until the loop's end.
 func (t *translator) lastUses() []int {
 	first, last := make([]int, len(t.locals)), make([]int, len(t.locals))
 	for i, in := range slices.Backward(t.code) {

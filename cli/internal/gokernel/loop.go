@@ -35,6 +35,7 @@ func (t *translator) iteration(name string, exit label, body func()) {
 	t.end()
 }
 
+// forStatement emits a three-clause for loop. A simple counting loop is translated like a range clause.
 func (t *translator) forStatement(name string, s *ast.ForStmt) {
 	defer t.openScope()()
 	if key, first, end := t.counterOf(s); key != nil {
@@ -46,7 +47,8 @@ func (t *translator) forStatement(name string, s *ast.ForStmt) {
 		return
 	}
 	t.statement(s.Init)
-	// Each iteration has its own copy of these variables, so none may carry a pointer to another into the next.
+	// In Go, each iteration has its own copy of these variables, but here they share storage. None of them may
+	// therefore hold a pointer to one of them.
 	for _, v := range t.definedBy(s.Init) {
 		if owner := t.frame.variables[v].owner; owner != nil {
 			owner.reach--
@@ -116,6 +118,7 @@ type sequence struct {
 	isSmallArray bool // and the loop uses its elements
 }
 
+// sequenceOf evaluates the operand of a range clause, and refuses anything but an array, a slice or an integer.
 func (t *translator) sequenceOf(s *ast.RangeStmt) sequence {
 	typ := t.typeOf(s.X)
 	q := sequence{kind: types.Int32, key: types.Typ[types.Int]}
@@ -129,7 +132,7 @@ func (t *translator) sequenceOf(s *ast.RangeStmt) sequence {
 			q.element = func(i term) operand { return t.element(t.pointee(elements), i) }
 			q.isSmallArray = !t.isLarge(array)
 		}
-		clear(t.frame.hoisted) // Go needs nothing but the calls of an array whose elements are unused.
+		clear(t.frame.hoisted) // If the elements are unused, Go evaluates only the calls in the operand.
 	case is[*types.Slice](typ):
 		elements := t.spanOf(t.snapshot(t.evaluate(s.X), fixed))
 		q.length = wrap(t.read(lengthAsInt(elements.length))[0]) // This gives it its limit.

@@ -96,7 +96,8 @@ func (a address) element(index term, size uint32) *address {
 	return &a
 }
 
-// rebase returns the value that a pointer has in a variable with the given window.
+// rebase converts the pointer p for storage in a variable whose pointers are relative to the window w. If that variable
+// may point anywhere, the pointer becomes an absolute address.
 func (t *translator) rebase(p term, w window) term {
 	start := p.region.window.start()
 	if w != anywhere || start == 0 {
@@ -114,8 +115,10 @@ func (a address) access(op opcode, l leaf) instruction {
 	return instruction{op: op, immediate: uint64(a.region.window.start() + a.offset + l.offset)}
 }
 
-// A pointer in memory is absolute, and one too large so that zero is nil. It only ever points to what is read-only.
+// A pointer that is stored in memory holds its absolute address plus one, so that zeroed memory reads as nil. Such a
+// pointer only ever points to read-only data.
 
+// loadLeaf returns the term that loads one leaf of the value at an address.
 func (t *translator) loadLeaf(a address, l leaf) term {
 	kind := valueTypeOf(l.number)
 	op := opLoad + opcode(kind)
@@ -141,6 +144,8 @@ func (t *translator) loadLeaf(a address, l leaf) term {
 	return x
 }
 
+// storeLeaf emits the store of x into one leaf of the value at an address. It refuses to store a function value, or a
+// pointer to a local variable.
 func (t *translator) storeLeaf(a address, l leaf, x term) {
 	op := opStore + opcode(valueTypeOf(l.number))
 	switch l.number {
@@ -177,7 +182,8 @@ func (t *translator) clearBytes(a address, size term) {
 	t.emit(instruction{op: opMemoryFill}, a.absolute(), word(0), size)
 }
 
-// A scope owns the end of the stack. Without recursion, every variable has a constant address.
+// A scope tracks the stack memory in use within a Go block. Kernels have no recursion, so the stack is laid out at
+// translation, and every variable has a constant address.
 type scope struct {
 	depth    int
 	declared uint32 // the end of its variables

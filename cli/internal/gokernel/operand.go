@@ -102,7 +102,8 @@ func (t *translator) copyOf(o operand) operand {
 	return duplicate
 }
 
-// snapshot returns the present value of an operand, in a form whose mutability is at most the given one.
+// snapshot returns the current value of an operand, in a form that later assignments cannot change. It avoids the copy
+// if the value's mutability is already no greater than most.
 func (t *translator) snapshot(o operand, most mutability) operand {
 	if !t.isLarge(o.typ) {
 		terms := t.read(o)
@@ -121,7 +122,8 @@ func (t *translator) snapshotInMemory(o operand, most mutability) operand {
 	return t.pinAddress(o, most)
 }
 
-// pinAddress returns the same variable, even after a change to the indices or the pointers that have led to it.
+// pinAddress evaluates the address of an operand now, so that it names the same variable even if the indices or
+// pointers in its expression change later.
 func (t *translator) pinAddress(o operand, most mutability) operand {
 	if o.address != nil {
 		o.address = o.address.plus(0)
@@ -130,6 +132,7 @@ func (t *translator) pinAddress(o operand, most mutability) operand {
 	return o
 }
 
+// zero returns the zero value of a type.
 func (t *translator) zero(typ types.Type) operand {
 	if t.isLarge(typ) {
 		return t.zeroInMemory(t.allocate(typ))
@@ -161,8 +164,9 @@ func (t *translator) zeroInMemory(o operand) operand {
 	return o
 }
 
-// declare returns a variable with an initial value. One that never changes may share a value whose mutability is at
-// most the given one.
+// declare creates a variable with an initial value. The argument changes says what may assign to the variable. If
+// nothing does, the variable can alias the value instead of copying it, provided that the value's mutability is no
+// greater than most.
 func (t *translator) declare(at place, changes mutability, value operand, most mutability) operand {
 	if t.isLarge(value.typ) || t.hints.inMemory[at] {
 		if changes == fixed {
@@ -224,6 +228,7 @@ func (t *translator) assign(to, value operand) {
 	}
 }
 
+// assignLocals stores terms in the Wasm locals of a variable. It computes all terms before it sets the first local.
 func (t *translator) assignLocals(to operand, terms []term) {
 	if !to.isMutable() {
 		t.requireWritable(region{isReadOnly: true})
@@ -244,7 +249,8 @@ func (t *translator) assignLocals(to operand, terms []term) {
 	}
 }
 
-// admitPointer widens the region of a variable's leaf for a pointer, and returns the value to store there.
+// admitPointer prepares to store the pointer p in a leaf of the variable v, and returns the value to store. It widens
+// the leaf's region to cover the pointer, and restarts the translation if emitted code relied on the narrower region.
 func (t *translator) admitPointer(v *variable, leaf int, p term) term {
 	t.requireLifetime(p, v.reach)
 	if p.target != nil {

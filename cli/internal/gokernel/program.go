@@ -83,7 +83,8 @@ func (p *program) readFile(listed *listedPackage, name string) ([]byte, error) {
 	return os.ReadFile(cmp.Or(p.overlay[path], path))
 }
 
-// mentionsMarker reports whether a package may have kernels. It does so for an unreadable one, whose error load gives.
+// mentionsMarker reports whether a package's source may contain kernels. It also reports true if the source cannot be
+// read, so that load reports the error.
 func (p *program) mentionsMarker(listed *listedPackage) bool {
 	for _, name := range listed.GoFiles {
 		text, err := p.readFile(listed, name)
@@ -143,6 +144,7 @@ type importerFunc func(path string) (*types.Package, error)
 
 func (f importerFunc) Import(path string) (*types.Package, error) { return f(path) }
 
+// check type-checks a package's files against the export data of its imports.
 func (p *program) check(listed *listedPackage, pkg *source) error {
 	pkg.info = &types.Info{
 		Types:      map[ast.Expr]types.TypeAndValue{},
@@ -158,6 +160,7 @@ func (p *program) check(listed *listedPackage, pkg *source) error {
 	return err
 }
 
+// index fills the package's tables of function declarations and variable initializers, by name.
 func (pkg *source) index() {
 	pkg.functions = map[string]*ast.FuncDecl{}
 	for _, file := range pkg.files {

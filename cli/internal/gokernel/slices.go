@@ -53,7 +53,8 @@ func (t *translator) index(container, index operand) operand {
 	return s.at(t.checkIndex(index, atLeastU, s.length, reason))
 }
 
-// checkIndex faults if an index is negative, or compares with a length in the given way. It returns it as an i32.
+// checkIndex emits a bounds check, and returns the index as an i32. The item faults if the index is negative or if
+// exceeds(index, length) holds. The check is left out if it provably passes, or has already been made on this path.
 func (t *translator) checkIndex(index operand, exceeds operation, length term, reason string) term {
 	i := t.read(index)[0]
 	n, isConstant := length.bits()
@@ -76,12 +77,13 @@ func (t *translator) checkIndex(index operand, exceeds operation, length term, r
 	return wrap(i)
 }
 
-// A check compares an index with a length, neither of which changes.
+// A check identifies a bounds check of an immutable index against an immutable length, so that it is emitted only once.
 type check struct {
 	index, length instruction
 	exceeds       operation
 }
 
+// slice translates a slice expression such as s[low:high:max], with its bounds checks.
 func (t *translator) slice(e *ast.SliceExpr) operand {
 	s := t.spanOf(t.evaluate(e.X))
 	bound := func(index ast.Expr, absent, most term) term {

@@ -44,6 +44,7 @@ func (t *translator) statement(s ast.Stmt) {
 	}
 }
 
+// namedStatement emits a statement whose label is name, which may be empty, and then frees the statement's temporaries.
 func (t *translator) namedStatement(name string, s ast.Stmt) {
 	defer t.at(s.Pos())()
 	switch s := s.(type) {
@@ -84,6 +85,7 @@ func (t *translator) namedStatement(name string, s ast.Stmt) {
 	t.top = t.declared
 }
 
+// declaration translates a var declaration within a function. Constants and types need no code.
 func (t *translator) declaration(decl *ast.GenDecl) {
 	for _, spec := range decl.Specs {
 		if _, isType := spec.(*ast.TypeSpec); isType && len(t.frame.types) > 0 {
@@ -182,10 +184,12 @@ func (t *translator) update(target operand, op token.Token, value operand) {
 	t.assign(target, t.binary(op, target, value))
 }
 
+// ifStatement emits an if statement. It translates only the live branch if the condition is a constant, and uses jumps
+// to short-circuit && and ||.
 func (t *translator) ifStatement(s *ast.IfStmt) {
 	defer t.openScope()()
 	t.statement(s.Init)
-	// Package math guards its calls of assembly with constants.
+	// Package math calls assembly behind constant conditions, so the dead branch must not be translated.
 	if known := t.info().Types[s.Cond].Value; known != nil {
 		if goconstant.BoolVal(known) {
 			t.statement(s.Body)
@@ -278,6 +282,7 @@ func (t *translator) enter(target branchTarget) (leave func()) {
 	return func() { f.targets = f.targets[:len(f.targets)-1] }
 }
 
+// branchStatement emits a break, a continue or a forward goto.
 func (t *translator) branchStatement(s *ast.BranchStmt) {
 	if s.Tok == token.GOTO {
 		to, isAhead := t.frame.gotos[s.Label.Name]

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// An instruction is one of Wasm, except that locals are unlimited and branches name their labels.
+// An instruction is a Wasm instruction, except that there is no limit on locals, and a branch names a label instead of
+// a nesting depth.
 type instruction struct {
 	op        opcode
 	immediate uint64 // a constant's bits, a local, a label, an offset or a function
@@ -29,9 +30,9 @@ type term struct {
 	code       []instruction
 	mutability mutability // of a single local
 
-	limit uint64 // is above the value as an unsigned number, unless it is zero
-	least uint64 // is at most the value as an unsigned number
-	below uint64 // is a fixed local with a length that is above the value, unless it is zero
+	limit uint64 // exclusive upper bound of the unsigned value; zero if unknown
+	least uint64 // inclusive lower bound of the unsigned value
+	below uint64 // an immutable local holding a length that exceeds the value; zero if none
 	// narrow is the result of converting the value to 32 bits, if that is simpler than the value.
 	narrow  *term
 	isExact bool // The conversion to narrow loses nothing.
@@ -123,7 +124,8 @@ func apply(o operation, operands ...term) term {
 	if x.kind <= i64 {
 		result.limit = limitOf(o, x, y)
 	}
-	// The lower half of these results follows from those of the operands, so an index needs no 64-bit arithmetic.
+	// The low 32 bits of these results depend only on the low 32 bits of the operands. Keeping that narrow form lets an
+	// index do without 64-bit arithmetic.
 	if (o == add || o == subtract || o == multiply || o == and) && x.kind == i64 && hasNarrow(x) && hasNarrow(y) {
 		result.narrow = new(apply(o, wrap(x), wrap(y)))
 	}
@@ -135,6 +137,8 @@ func hasNarrow(x term) bool {
 	return isConstant || x.narrow != nil
 }
 
+// fold computes an integer operation at translation time. It reports false unless both operands are constants and it
+// knows the operation.
 func fold(o operation, x, y term) (bits uint64, ok bool) {
 	a, leftIsConstant := x.bits()
 	b, rightIsConstant := y.bits()
@@ -165,7 +169,8 @@ func fold(o operation, x, y term) (bits uint64, ok bool) {
 	return 0, false
 }
 
-// limitOf returns the limit of an operation's result, which saves the checks of indices and shifts.
+// limitOf returns an exclusive upper bound for an operation's result, or zero if none is known. Such bounds let the
+// translator leave out the checks of indices and shift counts.
 func limitOf(o operation, x, y term) uint64 {
 	const small = 1 << 15 // Sums and products of such numbers do not wrap.
 	switch {

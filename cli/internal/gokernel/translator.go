@@ -8,7 +8,8 @@ import (
 	"go/types"
 )
 
-// maxEmitted ends the inlining of a call tree that is far above the format's limit.
+// maxEmitted limits the instructions of one kernel during inlining, so that a huge call tree fails early. It is far
+// above what the format of own kernels allows.
 const maxEmitted = 300_000
 
 // hints hold what one attempt at a translation has learnt for the next. An attempt assumes the best of every variable
@@ -97,6 +98,7 @@ func newTranslator(p *program, h *hints) *translator {
 	return &translator{program: p, hints: h, passed: [][]check{nil}, globals: map[globalName]operand{}}
 }
 
+// run makes one attempt to translate a kernel, and turns the panic that ends a failed attempt into an error.
 func (t *translator) run(pkg *source, decl *ast.FuncDecl) (err error) {
 	defer func() {
 		switch r := recover().(type) {
@@ -215,8 +217,8 @@ func (t *translator) faultIf(condition term, reason string) {
 	}
 }
 
-// newLocal returns the term that reads a new local. All paths to a read must set it first, within the same iteration
-// of any loop that it is first set in.
+// newLocal allocates a Wasm local, and returns the term that reads it. Locals are reused, so every path must set the
+// local before reading it, and a local first set in a loop does not keep its value for the next iteration.
 func (t *translator) newLocal(kind valueType) term {
 	t.locals = append(t.locals, kind)
 	return compute(kind, instruction{op: opLocalGet, immediate: uint64(len(t.locals) - 1)})
@@ -226,7 +228,8 @@ func (t *translator) set(local, x term) {
 	t.emit(instruction{op: opLocalSet, immediate: local.local(), operand: len(x.code)}, x)
 }
 
-// pin returns a constant or a local with the present value of x, whose mutability is at most the given one.
+// pin evaluates x now into a new local, and returns the term that reads the local. It returns x itself if that is a
+// single instruction whose mutability is no greater than most.
 func (t *translator) pin(x term, most mutability) term {
 	if len(x.code) <= 1 && x.mutability <= most {
 		return x

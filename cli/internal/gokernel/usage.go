@@ -39,6 +39,7 @@ func analyse(pkg *source) usage {
 	return u
 }
 
+// record notes whether one use of a variable's name may change the variable, by an assignment or by taking its address.
 func (u usage) record(info *types.Info, name *ast.Ident, ancestors []ast.Node) {
 	v, ok := info.Uses[name].(*types.Var)
 	if !ok || v.IsField() {
@@ -63,8 +64,8 @@ func (u usage) record(info *types.Info, name *ast.Ident, ancestors []ast.Node) {
 	}
 }
 
-// widestPart extends a variable's name to the field or the element that the code uses. It also returns the ancestors of
-// that, and whether the way leads through a pointer.
+// widestPart extends a use of a variable x to the whole expression that selects a part of it, such as x.f[i]. It also
+// returns that expression's ancestors in the syntax tree, and whether the selection dereferences a pointer or a slice.
 func widestPart(info *types.Info, part ast.Expr, ancestors []ast.Node) (_ ast.Expr, _ []ast.Node, isIndirect bool) {
 	for ; ; ancestors = ancestors[:len(ancestors)-1] {
 		switch parent := ancestors[len(ancestors)-1].(type) {
