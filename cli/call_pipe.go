@@ -20,12 +20,12 @@ type pipeGreeting struct {
 	Resumed string `json:"resumed"`
 }
 
-// A startFunc gives a call its place in the order, and returns a function that waits for the reply.
+// A startFunc sends a call after those started before it, and returns a function that waits for the reply.
 type startFunc func(context.Context, []byte) (wait func() ([]byte, error))
 
-// pipeCalls makes the calls of another program, so that one client keeps the connection and a durable service's unsaved
-// calls. Each request and each reply is a frame: its length in four little-endian bytes, and then its bytes. The
-// replies have the order of the requests.
+// pipeCalls reads requests for a service from another program, and writes the replies back. One long-lived client thus
+// keeps the connection, and can repeat the calls that a durable service has not saved yet. Each request and each reply
+// is a frame: its length in four little-endian bytes, and then its bytes. The replies have the order of the requests.
 //
 // The end of the input abandons the calls in progress, because the program that wanted their replies has gone.
 func pipeCalls(ctx context.Context, in io.Reader, out io.Writer, greeting pipeGreeting, start startFunc) error {
@@ -101,7 +101,7 @@ func readFrames(ctx context.Context, in io.Reader, limit int, frames chan<- []by
 	}
 }
 
-// writeFrame writes a small frame at once, and a large one without copying it.
+// writeFrame writes a length and a frame. A small frame takes a single write, and a large one is not copied.
 func writeFrame(out io.Writer, frame []byte) error {
 	const maxCopied = 64 << 10
 	header := binary.LittleEndian.AppendUint32(nil, uint32(len(frame)))

@@ -21,7 +21,7 @@ func (t commands) printFindings(shard uint32, c ledgerview.TaskChecks) {
 	}
 }
 
-// uncheckedWarning returns what a tenant is told before it submits a job that may lack a checker.
+// uncheckedWarning returns the warning, shown before submission, that no machine may be able to check a job's results.
 func uncheckedWarning(why string, isCertain bool) string {
 	if isCertain {
 		return "the results will not be checked: " + term.Clean(why)
@@ -29,7 +29,7 @@ func uncheckedWarning(why string, isCertain bool) string {
 	return "the results may go unchecked: " + term.Clean(why)
 }
 
-// uncheckedText returns the end of a bill with results that no check could cover, or "".
+// uncheckedText returns the note at the end of a bill that some results could not be checked, or "" if all could.
 func (o outcome) uncheckedText() string {
 	n := 0
 	for _, x := range o.tasks {

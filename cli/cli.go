@@ -2,6 +2,16 @@
 //
 // Each cmd_*.go file parses a command's flags, calls the library and prints the result. Only this package and its
 // subpackages read flags and environment variables, print, or choose an exit status. Run is the only entry point.
+//
+// # Terms
+//
+//   - The home is the directory with the user's keys and data. The local node is the one that runs from it.
+//   - A team is a mesh of invited members, in which nothing costs anything.
+//   - A lease is the contract for one attempt at a task, and a receipt is the provider's signed bill for it.
+//   - A task is drawn if it is selected for a check, a recomputation. A draw is open until the check has a verdict.
+//   - A delivery is the provider's upload of what that check needs. The provider owes it until then.
+//   - A service is a job that answers calls. A durable service keeps its state across providers, and sleeps when idle.
+//   - An own kernel is a function that a module brings for the device. It runs once for each item, like a GPU thread.
 package cli
 
 import (

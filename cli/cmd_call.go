@@ -80,7 +80,7 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 // maxPipedCalls is enough to keep the service's own window of calls full.
 const maxPipedCalls = 2 * wire.MaxInFlight
 
-// afterSlowCall runs a function after a second, unless stop is called first. Stop waits for it if it has begun.
+// afterSlowCall runs f after a second, unless stop is called first. If f has started, stop waits for it to return.
 func afterSlowCall(f func()) (stop func()) {
 	done := make(chan struct{})
 	timer := time.AfterFunc(time.Second, func() {
@@ -108,7 +108,7 @@ func slowCallText(info wire.JobInfo, size int) string {
 	return cmp.Or(strings.Join(reasons, " · "), "the service has not replied yet")
 }
 
-// startCall is a startFunc. It keeps the request, which must not change any more.
+// startCall implements startFunc for a job. It retains the request, so the caller must not modify that afterwards.
 func startCall(ctx context.Context, cl *client.Client, info wire.JobInfo, data []byte) func() ([]byte, error) {
 	if !info.Terms.IsDurable() {
 		reply, err := callWithRetry(ctx, cl, info, data)
@@ -124,8 +124,9 @@ func startCall(ctx context.Context, cl *client.Client, info wire.JobInfo, data [
 	return pending.Wait
 }
 
-// resumption waits until a durable service has a node, and says from which call it continues if it has lost one. An
-// earlier command may have made later calls, which nobody can repeat.
+// resumption waits until a durable service has a node. If the service has moved after losing its node, resumption
+// returns a message with the call from which it continues, and otherwise "". The user must know that, because calls
+// that an earlier command made after that point are lost, and this command cannot repeat them.
 func resumption(ctx context.Context, cl *client.Client, info wire.JobInfo) string {
 	if !info.Terms.IsDurable() {
 		return ""

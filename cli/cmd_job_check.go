@@ -77,7 +77,7 @@ func joinLeases(rows []checkedLease) (joined []checkedLease) {
 	return joined
 }
 
-// orderChecks ends a job's abandoned draws, and has its other results checked.
+// orderChecks closes the job's draws that their gateway has abandoned, and orders checks of the job's other results.
 func (t commands) orderChecks(ctx context.Context, cl *client.Client, info wire.JobInfo) error {
 	ended, err := cl.EndAbandonedDraws(ctx, info.Job)
 	if err != nil {
@@ -101,7 +101,7 @@ func (t commands) orderChecks(ctx context.Context, cl *client.Client, info wire.
 	return err
 }
 
-// waitingError says what the oldest of a job's open draws waits for, or returns nil if there is none.
+// waitingError returns an error that says what the job's oldest unfinished check waits for, or nil if there is none.
 func waitingError(job record.Ref, open []wire.OpenDraw, isTeam bool) error {
 	if len(open) == 0 {
 		return nil
@@ -129,15 +129,16 @@ func finalVerdicts(all []client.CheckReport) []client.CheckReport {
 	return slices.CompactFunc(last, func(a, b client.CheckReport) bool { return a.Lease == b.Lease })
 }
 
-// checkOutcome returns an error unless every result of a job has been accepted. An attempt that was replaced has no
-// say. Only a rejection takes precedence over the waiting error, which may be nil.
+// checkOutcome returns an error unless a check has accepted the final result of every task. Attempts that were replaced
+// do not count. The error waiting, which may be nil, describes unfinished checks, and is returned unless some result
+// was rejected.
 func checkOutcome(
 	ctx context.Context, cl *client.Client, info wire.JobInfo, verdicts []client.CheckReport, waiting error,
 ) error {
 	results, id := map[record.Ref]record.CheckResult{}, info.Job.JobID()
 	for _, r := range verdicts {
 		results[r.Lease] = r.Result
-		if info.Terms.IsDurable() && r.Result.Rejects() { // Its caller has had the replies, so nothing replaces them.
+		if info.Terms.IsDurable() && r.Result.Rejects() { // The caller has already used these replies.
 			return &term.Refusal{Status: 7, Text: id + ": a check has rejected some of the service's calls",
 				Next: "discard its replies, and submit the job again"}
 		}

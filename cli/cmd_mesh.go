@@ -197,7 +197,8 @@ type meshView struct {
 	Witnesses []memberView `json:"witnesses,omitempty"`
 }
 
-// A teamView is a meshView without the fields that only concern money or strangers. Its own empty fields hide them.
+// A teamView is a meshView without the fields about money or non-members. It declares empty fields of the same names,
+// which shadow those of meshView in JSON.
 type teamView struct {
 	meshView
 	Team   bool      `json:"team"`

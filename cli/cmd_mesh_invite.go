@@ -80,6 +80,7 @@ func (t commands) meshInvite(c *cli.Context) error {
 	})
 }
 
+// hintInvitation prints a new invitation's terms and ID, and the commands with which its recipients can use it.
 func (t commands) hintInvitation(v invitation.View, isTeam bool) {
 	uses := fmt.Sprintf("%d %s", v.Uses, humanize.Plural(int(v.Uses), "use"))
 	if !isTeam {

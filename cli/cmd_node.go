@@ -249,7 +249,8 @@ func raftTimeout(c *cli.Context) (time.Duration, error) {
 	return durationFlag(c, "raft-timeout", minRaftTimeout, maxRaftTimeout)
 }
 
-// sizeFlag returns the value of a flag of node run, or zero if it is empty. The last argument describes the range.
+// sizeFlag parses a size flag of "node run", and returns zero if it is empty. A size outside least and most is an
+// error, in which the text bounds describes the range.
 func sizeFlag(c *cli.Context, name string, least, most uint64, bounds string) (uint64, error) {
 	if c.String(name) == "" {
 		return 0, nil

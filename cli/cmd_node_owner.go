@@ -47,6 +47,8 @@ func (t commands) ownerCommands() []*cli.Command {
 // pauseFile returns the file that exists while the owner has paused the node of a home.
 func pauseFile(home string) string { return filepath.Join(home, "paused") }
 
+// sendOwnerCommand asks the home's running node to pause, drain or resume, and prints the resulting state. Resuming
+// also works while no node is running, by removing the pause file.
 func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error {
 	dir, err := localnode.Home(c)
 	if err != nil {

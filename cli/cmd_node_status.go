@@ -314,8 +314,8 @@ func (v nodeView) listing() wire.NodeInfo {
 	return wire.NodeInfo{}
 }
 
-// state is like offerState for the device with an index. It does not call a device free if it recomputes a task or owes
-// a delivery, if its slots are taken, or if no tenant can pay for it.
+// state is like offerState for the device with the given index, but knows more reasons why a device is not free: it is
+// recomputing a task, it owes a delivery, its slots are taken, or no tenant can pay its price.
 func (v nodeView) state(o wire.Offer, index int) string {
 	for _, d := range v.Duties {
 		if o.State == "free" && d.TakesSlot() && slices.Contains(d.Devices, index) {

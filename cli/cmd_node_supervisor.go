@@ -204,8 +204,8 @@ func (s supervisor) drain(ctx context.Context) {
 	}
 }
 
-// awaitDeliveries returns when the node owes no delivery, it stops responding, its gateways are down or ctx is
-// cancelled. What remains is delivered after the next start.
+// awaitDeliveries waits until the node has uploaded the evidence that it owes for checks. It also returns if the node
+// stops responding, its gateways are down or ctx is cancelled. What remains is delivered after the next start.
 func (s supervisor) awaitDeliveries(ctx context.Context) {
 	if !s.canDeliver(ctx) {
 		return

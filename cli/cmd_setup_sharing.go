@@ -32,8 +32,9 @@ func describeHost() host {
 
 // sharing asks how the node shares the machine with its owner, and writes the answers to the policy file at path.
 //
-// Scripts answer the other questions by their position or with flags. These therefore come last, need no answer, and
-// are left out if flags have answered the others. A node that is already running reloads the file.
+// Existing scripts answer setup's other questions in order or with flags. So that they keep working, the questions
+// about sharing come last, need no answer, and are skipped if flags have answered all the others. A node that is
+// already running reloads the file.
 func (q prompter) sharing(path string, h host, servesStrangers bool) error {
 	if q.answers == nil || q.c.IsSet("floor") && q.c.IsSet("hours") && q.c.IsSet("service") {
 		return nil

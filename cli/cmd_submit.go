@@ -101,7 +101,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	return t.followSubmitted(ctx, c, cl, scr, followOptions{job: admitted.Ref, settings: s.settings})
 }
 
-// followSubmitted says what an interruption would do to a new job, and follows that job to its end.
+// followSubmitted tells the user what interrupting the command would do to the new job, and follows the job to its end.
 func (t commands) followSubmitted(
 	ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, o followOptions,
 ) error {

@@ -145,7 +145,9 @@ func (m workMeter) runShards(ctx context.Context, shards int) (work marketcmd.Wo
 	return work, nil
 }
 
-// runPreview meters one pass over a preview's samples, and two. Both run at once if they surely fit into the worker.
+// runPreview runs a module locally over a preview's sample data, once with one pass and once with two, and returns the
+// usage of each run. The difference is the cost of a pass without the start-up. The two runs are concurrent if both are
+// sure to fit in the worker's memory.
 func (m workMeter) runPreview(ctx context.Context, shard int, p fitting.Preview) (once, twice sandbox.Usage, _ error) {
 	var runs errgroup.Group
 	if !m.spec.DeviceRequests || m.spec.Limits.Memory > fitting.DefaultLimit {
@@ -202,8 +204,9 @@ func (m workMeter) addExchange(
 	return work, nil
 }
 
-// dryRunCache returns a directory for the compiled runner, because compiling takes longer than most dry runs. Pools
-// cannot share it, so the result is temporary while another process has it, and also if the home is read-only.
+// dryRunCache returns a directory that caches the runner module's machine code, because compiling takes longer than
+// most dry runs. Only one sandbox.Pool can use it at a time. If another process holds it, or the home is read-only, the
+// directory is a temporary one instead.
 func dryRunCache(c *cli.Context) (dir string, release func()) {
 	home, err := localnode.Home(c)
 	if err == nil {

@@ -91,7 +91,7 @@ type follower struct {
 	relaxed       bool  // a result has been reported as inexact
 	stopWaiting   func()
 
-	mu sync.Mutex // makes the job's events and reportSleep take turns
+	mu sync.Mutex // serialises the handling of events with reportSleep
 }
 
 type eventKey struct {

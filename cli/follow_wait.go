@@ -64,8 +64,8 @@ func waitText(e wire.JobEvent) string {
 	return term.Fit(*e.Auction) + ", none free"
 }
 
-// explainWait says why no task of the job runs, or why one that has lost its node does not. Without a terminal, a wait
-// for busy nodes is reported only if it lasts.
+// explainWait tells the user why none of the job's tasks is running, or why a task that has lost its node has not
+// restarted. Without a terminal, a wait for busy nodes is reported only once it has lasted a while.
 func (f *follower) explainWait(ctx context.Context, cl *client.Client, e wire.JobEvent) {
 	text := func() string {
 		return strings.Join(slices.DeleteFunc(

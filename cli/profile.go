@@ -85,6 +85,7 @@ func (t commands) fetchProfile(ctx context.Context, cl *client.Client, o outcome
 	return sumProfiles(tasks, cl.Mesh().Value.Params)
 }
 
+// sumProfiles adds up the profiles of a job's tasks, prices each task at its own rate, and sorts the kernels by time.
 func sumProfiles(tasks []taskProfile, params record.Params) *jobProfileView {
 	var sum profile.Run
 	var wasm expense

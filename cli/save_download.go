@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// maxDownloadBatch is the most bytes that wait in the cache, which could otherwise evict them before they are saved.
+	// maxDownloadBatch is the most bytes that are downloaded before being saved. The cache could evict a larger batch
+	// first.
 	maxDownloadBatch = 2 << 30
 	// maxSaving is the number of files that are decrypted at once.
 	maxSaving = 4
@@ -37,7 +38,7 @@ func (t commands) download(ctx context.Context, cl *client.Client, root *os.Root
 	}
 	for len(files) > 0 {
 		blobs, size := firstBatch(files)
-		// After an error, Read gets each file that can still be had, and says what is wrong with the others.
+		// The error is ignored. Reading each file below still gets those that are available, and reports the others.
 		_ = cl.FetchAll(ctx, blobs, func(n int64) { scr.Moved("download", done+n, total) })
 		var saving errgroup.Group
 		saving.SetLimit(maxSaving)
@@ -56,7 +57,7 @@ func (t commands) download(ctx context.Context, cl *client.Client, root *os.Root
 	}
 }
 
-// firstBatch returns the blobs of at least the first file.
+// firstBatch returns the blobs of the leading files that fit in one download batch, always including the first file.
 func firstBatch(files []outputFile) (blobs []record.Blob, size uint64) {
 	for _, f := range files {
 		if len(blobs) > 0 && size+f.blob.Size > maxDownloadBatch {

@@ -20,7 +20,8 @@ func (s fileSet) add(path string) {
 	}
 }
 
-// others lists what dir holds beyond the set. A directory without any file of the set counts once, and is not read.
+// others lists the entries under dir that are not in the set. A directory without any file of the set is listed as one
+// entry, and is not read.
 func (s fileSet) others(dir string) (paths []string) {
 	entries, _ := os.ReadDir(dir) // A directory that cannot be listed can still take outputs.
 	for _, e := range entries {

@@ -14,11 +14,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// quote ends a dry run. It plans the job and prints its quote, if possible also when no provider fits.
+// quote implements a dry run: it plans the job and prints its estimated price. It tries to print the price even if no
+// provider fits the job.
 func (t commands) quote(ctx context.Context, c *cli.Context, cl *client.Client, s submission) error {
 	if err := t.fit(ctx, cl, s); err != nil {
 		if !term.ForPeople(c) && term.Status(err) == term.Codes[wire.NoMatch] {
-			_ = t.dryRun(ctx, c, cl, s, client.Survey{}, err) // Its own error would say less.
+			_ = t.dryRun(ctx, c, cl, s, client.Survey{}, err) // The planning error is the more useful one.
 		}
 		return err
 	}

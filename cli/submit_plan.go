@@ -25,7 +25,7 @@ func (t commands) resolveNames(ctx context.Context, c *cli.Context, cl *client.C
 	return s.ResolveOutputs(ctx, cl)
 }
 
-// plan fits a job to the mesh, and measures the distances by which it is placed.
+// plan adapts a job to the mesh's providers, and measures the network distances that decide where it is placed.
 func (t commands) plan(ctx context.Context, cl *client.Client, s submission) error {
 	if err := t.fit(ctx, cl, s); err != nil {
 		return err

@@ -68,7 +68,8 @@ func (t commands) resolveSubmission(c *cli.Context) (submission, error) {
 	return s, s.Check(t.Terminal)
 }
 
-// expandModels creates no key, because a home without one has no models.
+// expandModels replaces the names of catalogue models in a job's settings with what they stand for. It does not create
+// the home's key, because a home without a key has no catalogue.
 func expandModels(c *cli.Context, settings []jobspec.Setting) ([]jobspec.Setting, error) {
 	home, err := localnode.Home(c)
 	if err != nil {

@@ -18,8 +18,8 @@ var moneyCommands = map[string]string{
 	"node":     "earnings",
 }
 
-// detectTeam makes a command's output depend on the home's mesh. It reads the mesh file each time, because a command
-// may create or join a mesh.
+// detectTeam lets a command find out whether the home's mesh is a team, whose output leaves out money. The mesh file is
+// read on each use, because the command itself may create or join a mesh.
 func detectTeam(c *cli.Context) {
 	term.SetTeam(c, func() bool {
 		home, err := localnode.Home(c)
@@ -40,8 +40,8 @@ func guardMoneyCommands(parents []*cli.Command) {
 	}
 }
 
-// refuseInTeam fails in a team. A program that asks for JSON still gets its fields, and a copy of a ledger may belong
-// to another mesh.
+// refuseInTeam fails a command about money if the mesh is a team. It lets the command run if the output is for a
+// program, which still expects its fields, or if --dir names a copy of a ledger, which may belong to another mesh.
 func refuseInTeam(c *cli.Context) error {
 	if !term.ForPeople(c) || c.IsSet("dir") || !term.InTeam(c) {
 		return nil

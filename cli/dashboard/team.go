@@ -36,6 +36,7 @@ type timeBar struct {
 	Percent uint64
 }
 
+// teamUsage returns the usageView of the team's page.
 func (d *Dashboard) teamUsage(r *http.Request, cl *client.Client) (any, error) {
 	return d.usage.get(d, r, staleWait, func(ctx context.Context) (usageView, error) {
 		d.reader.Progress = d.usage.progress
@@ -57,7 +58,8 @@ func (d *Dashboard) teamUsage(r *http.Request, cl *client.Client) (any, error) {
 	})
 }
 
-// timeBars sums up the month's time by one party of each row, and returns the largest sums first.
+// timeBars sums up the month's device time by party, and returns the largest sums first. The function partyOf selects a
+// row's party, such as its tenant or its owner.
 func (v usageView) timeBars(partyOf func(ledgerview.Usage) record.NodeID) (bars []timeBar) {
 	for _, u := range v.Rows {
 		if u.Month != v.Month {

@@ -24,8 +24,8 @@ func isCOrRust(dir string) bool {
 	return !fitting.HasAny(dir, "*.go") && fitting.HasAny(dir, "Makefile", "Cargo.toml", "*.c", "*.rs")
 }
 
-// buildCOrRust builds a directory with its Makefile, with cargo, or else like a new project. A project in Rust has both
-// files, and a Cargo.lock shows that its author has turned to cargo.
+// buildCOrRust builds a directory with its Makefile, with cargo, or else like a new project. A generated Rust project
+// has both a Makefile and a Cargo.toml, and a Cargo.lock shows that its author has switched to cargo.
 func buildCOrRust(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
 	t.Hint("module", "building "+dir)
 	hasMakefile := fitting.HasAny(dir, "Makefile")
@@ -64,6 +64,7 @@ func buildWithMake(ctx context.Context, t term.Terminal, dir, target string, fla
 	return readBuilt(fitting.ResolvePath(dir, target))
 }
 
+// buildWithCargo builds a Rust package with cargo, and returns its Wasm module.
 func buildWithCargo(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
 	var messages bytes.Buffer
 	err := runBuilder(ctx, t, dir, &messages, "cargo", "build", "--quiet", "--release",

@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// The functions in this file keep programs working that expect this package to know models. Nothing else in the package
-// may use them, or import what they import.
+// The functions in this file keep older programs compiling, which expect this package to handle models. Nothing else in
+// the package may use these functions, or import the model packages that they import.
 
 // Deprecated: Use [Options.Load].
 func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {

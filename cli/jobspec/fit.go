@@ -35,7 +35,7 @@ func (d *Options) FitTo(ctx context.Context, cl *client.Client) error {
 	return d.fitter.Fit(ctx, cl, j)
 }
 
-// The job method returns the fitter's view of the options. It shares their request, and update copies back the rest.
+// job returns the fitter's view of the options. That view shares the options' request, and update copies back the rest.
 func (d *Options) job() *fitting.Job {
 	j := &fitting.Job{Request: &d.Request, HasClass: d.hasClass, IsPublic: d.public, OutputPaths: d.outputPaths}
 	j.Estimate = fitting.Estimate{
@@ -59,8 +59,8 @@ func (d *Options) update(j *fitting.Job) {
 	d.Warnings = j.Warnings
 }
 
-// Expand replaces the names in a job's module and inputs by the paths that find returns. It adds their companions,
-// unless the job has inputs of those names.
+// Expand replaces the names of stored models in a job's module and inputs with the paths that find returns. It also
+// adds the inputs that belong with a model, such as its adapter, unless the job already has inputs of those names.
 func Expand(settings []Setting, find fitting.FindFunc) ([]Setting, error) {
 	var module string
 	inputs := map[string]bool{}

@@ -127,6 +127,7 @@ func newGoBuild(ctx context.Context, t term.Terminal, dir string, env ...string)
 
 func (b *goBuild) close() { os.RemoveAll(b.scratch) }
 
+// supplySDK adds a build overlay with the SDK if the directory has no go.mod, or imports the SDK without having it.
 func (b *goBuild) supplySDK(ctx context.Context) error {
 	dir, err := filepath.Abs(b.dir)
 	if err == nil {

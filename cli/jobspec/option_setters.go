@@ -119,6 +119,7 @@ func parseBool(text string) (bool, error) {
 	return on, nil
 }
 
+// setAudit parses --audit, which is either a mode or a comma-separated list of the ID prefixes of keepers.
 func setAudit(d *Options, s Setting) (err error) {
 	d.auditorPrefixes = nil
 	if d.Audit, err = record.ParseAudit(s.Text); err == nil {
@@ -182,8 +183,8 @@ func sizeSetter(at func(*Options) *uint64) func(*Options, Setting) error {
 	}
 }
 
-// setMaxOutput keeps a job with more than the default limit from providers of earlier releases. Those hold all files in
-// memory, so the job would fail there after its work has been paid for.
+// setMaxOutput sets the limit on a job's outputs. A job that exceeds the default limit is kept away from providers of
+// earlier releases. They hold all files in memory, so the job would fail there after its work has been paid for.
 func setMaxOutput(d *Options, s Setting) (err error) {
 	d.Limits.Output, err = ParseSize(s.Text)
 	if d.Limits.Output > fitting.DefaultLimit {

@@ -1,7 +1,7 @@
 // Package jobspec turns submit's flags and job files into a job request.
 //
-// It also loads the job's module, inputs and secrets. What a particular module needs is left to a fitting.Fitter.
-// An Options value is not safe for concurrent use.
+// It also loads the job's module, inputs and secrets. A fitting.Fitter, the fitter, checks the inputs of a particular
+// module and raises the job's limits to what they need. An Options value is not safe for concurrent use.
 package jobspec
 
 import (

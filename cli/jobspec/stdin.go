@@ -16,8 +16,8 @@ func setStdin(d *Options, s Setting) (err error) {
 	return setInput(d, Setting{Text: wasmbin.StdinInput + "=" + term.StdinName})
 }
 
-// NoteUnreadStdin says so if stdin has data that the job does not use. It neither reads nor blocks, because the data
-// may be meant for a script's next command.
+// NoteUnreadStdin tells the user if stdin has data that the job does not use. It neither reads nor blocks, because the
+// data may be meant for a script's next command.
 func (d *Options) NoteUnreadStdin(t term.Terminal) {
 	if f, ok := t.In.(*os.File); ok && !d.stdin && hasData(f) {
 		t.State("stdin", "data is waiting, and was left unread · to pass it to the module, add --stdin")

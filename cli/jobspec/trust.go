@@ -83,7 +83,8 @@ func (d *Options) resolveProviders(ctx context.Context, cl *client.Client) error
 	return addAccounts(ctx, cl, d.trust())
 }
 
-// addAccounts lists the account of each registered key too, because the market knows an owner only by its account.
+// addAccounts extends a job's list of allowed providers with the account of each key in it, because the market knows a
+// node's owner only by its account.
 func addAccounts(ctx context.Context, cl *client.Client, t *record.Trust) error {
 	accounts, err := cl.Accounts(ctx, t.Providers...)
 	if err != nil {

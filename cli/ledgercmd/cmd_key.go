@@ -41,7 +41,8 @@ var nodeKeyFlag = &cli.BoolFlag{
 	Usage: "Use this machine's node key instead of your account key",
 }
 
-// In JSON, a keyView's Account and Short are always the key's, because programs also use them as a node or a publisher.
+// A keyView is the printed form of a key. In JSON, Account and Short always hold the key's own ID, even if it belongs
+// to an account with another ID, because programs also use them to name a node or a publisher.
 type keyView struct {
 	Account string `json:"account"`
 	Short   string `json:"short"`

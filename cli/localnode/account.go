@@ -15,7 +15,7 @@ import (
 const accountTimeout = 1500 * time.Millisecond
 
 // AccountOf asks the ledger of a home's mesh for the account of a key. It returns the key's own ID if the home has no
-// ledger yet, and with an error.
+// ledger yet, and also together with any error.
 func AccountOf(ctx context.Context, home string, key record.NodeID) (record.NodeID, error) {
 	own, ok := ExistingKey(KeyFile(home))
 	m, joined, err := JoinedMesh(home)

@@ -13,7 +13,8 @@ import (
 // end. The file exists from the job's start, so that it also covers a command that is killed.
 func foregroundDir(home string) string { return EmbeddedBase(home) + ".foreground" }
 
-// MarkForeground records that a later single node must not continue a job until a command waits for it.
+// MarkForeground marks a job of single-node mode as attached to its command. If that command is killed, the node of a
+// later command does not continue the job until some command waits for it.
 func MarkForeground(c *cli.Context, job record.Ref) error {
 	home, err := Home(c)
 	if err != nil {

@@ -23,7 +23,7 @@ func ReadHub(c *cli.Context, log *slog.Logger) (string, error) {
 	if address == hubOff || !c.Bool("gateway") && !c.IsSet("hub") {
 		return "", nil
 	}
-	// A password would give every tenant the operator's private models.
+	// An address with a password is refused, because it would give every tenant the operator's private models.
 	u, err := url.Parse(address)
 	if err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && u.User == nil &&
 		u.RawQuery+u.Fragment == "" {

@@ -62,14 +62,15 @@ func (m *jobMarket) exclude(declines map[record.NodeID]string) {
 	}
 }
 
-// isPriceUnknown reports whether the quote's rates of zero say nothing. They are true only for a tenant's own nodes.
+// isPriceUnknown reports whether the quote's rates are zero only because no price is known. Zero is a real price only
+// on the tenant's own nodes.
 func (m jobMarket) isPriceUnknown() bool {
 	isFree := func(o wire.NodeOffer) bool { return len(o.Why) == 0 && o.Rate == 0 }
 	return m.quote.High == 0 && !slices.ContainsFunc(m.offers, isFree)
 }
 
-// reprice takes the expected prices of a request that is pinned to the best remaining node, because the gateway's quote
-// has counted on bids that will not come.
+// reprice replaces the quote's expected prices with those for a request that is pinned to the best remaining node. The
+// gateway's quote has counted on bids from nodes whose owners' limits exclude the job.
 func (m *jobMarket) reprice(ctx context.Context, cl *client.Client, pinned client.Request) error {
 	alone, err := readMarket(ctx, cl, pinned, nil)
 	if err != nil {

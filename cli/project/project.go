@@ -99,6 +99,7 @@ func mayHoldCode(e fs.DirEntry) bool {
 	return !strings.HasPrefix(e.Name(), ".") && (!e.Type().IsRegular() || path.Ext(e.Name()) == ".go")
 }
 
+// sdkOf returns the files of the SDK for a language.
 func sdkOf(language string) (sdk.Tree, error) {
 	tree := sdk.Tree{}
 	switch language {

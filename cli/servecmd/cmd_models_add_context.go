@@ -16,12 +16,12 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// shortContext is the default context of an encoder. A small KV cache or a draft model lowers that of a language model
-// no further than this.
+// shortContext is the default context of an encoder, in tokens. It is also the least to which a small KV cache or a
+// draft model lowers the default context of a language model.
 const shortContext = 4096
 
-// inheritFlags gives the flags that are not set the values of the catalogue's language model that is being added again,
-// so that changing one setting keeps the others.
+// inheritFlags applies when a language model that is already in the catalogue is added again. It gives the flags that
+// are not set their stored values, so that changing one setting keeps the others.
 func inheritFlags(c *cli.Context, cat catalogue.Catalogue, source string) error {
 	e, isKnown, err := modelfit.ModelToAdd(c.Context, cat, source)
 	if !isKnown || e.Pipeline != nil {

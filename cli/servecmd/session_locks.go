@@ -10,8 +10,9 @@ import (
 	"idlemesh/cli/localnode"
 )
 
-// sessionLocks tell running sessions from killed ones. A session holds a lock that is named like the label of its
-// replicas, and removes the file when it has stopped them. A file that nobody holds therefore names orphans.
+// sessionLocks tell running sessions of meshctl serve from killed ones. A session locks a file that is named after the
+// label of its replicas, and removes the file when it has stopped them. A file that nobody has locked therefore names
+// replicas that were left behind.
 type sessionLocks struct {
 	dir    string
 	own    string   // the label of this session's replicas
@@ -19,8 +20,8 @@ type sessionLocks struct {
 	held   map[string]*localnode.NodeLock
 }
 
-// takeSessionLocks takes the locks of all killed sessions, or else a new one. A session works without a lock, because
-// the gateway also ends orphans.
+// takeSessionLocks takes the locks of all killed sessions, or else a new one. A session can run without any lock,
+// because the gateway also ends replicas that were left behind.
 func takeSessionLocks(dir string) *sessionLocks {
 	l := &sessionLocks{dir: dir, held: map[string]*localnode.NodeLock{}}
 	files, _ := os.ReadDir(dir) // The first session finds no directory.

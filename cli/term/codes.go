@@ -15,7 +15,8 @@ type codedError struct {
 
 func (e codedError) Unwrap() error { return e.error }
 
-// WithCode gives an error one of the codes of package message. It returns err itself if that or the code is missing.
+// WithCode attaches one of the codes of package message to an error. It returns err unchanged if err is nil or the code
+// is empty.
 func WithCode(err error, code string) error {
 	if err == nil || code == "" {
 		return err

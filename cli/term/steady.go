@@ -13,7 +13,8 @@ import (
 // logStall is how long a write to a log may block before later lines are dropped.
 const logStall = time.Second
 
-// A steadyLog passes lines to a log's reader without depending on it. It is safe for concurrent use.
+// A steadyLog writes lines to a log, and drops them instead of blocking or failing if the log's reader stops. It is
+// safe for concurrent use.
 type steadyLog struct {
 	w io.Writer
 
@@ -26,7 +27,8 @@ type steadyLog struct {
 // only the first one waits for a reader that has stopped. A reader that returns is told how much it has missed. The
 // process survives a broken pipe until stop is called.
 func (t *Terminal) OutliveLogReader() (stop func()) {
-	// Ignoring the signal would also have that effect, but child processes would inherit it.
+	// The signal is caught and discarded. Ignoring it would also keep the process alive, but child processes would
+	// inherit that.
 	brokenPipes := make(chan os.Signal, 1)
 	signal.Notify(brokenPipes, syscall.SIGPIPE)
 	t.Err = &steadyLog{w: t.Err}

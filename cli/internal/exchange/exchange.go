@@ -116,7 +116,8 @@ func (x *Exchange) Reconcile(ctx context.Context, id string) error {
 	return failed
 }
 
-// isRefusal reports whether the ledger has refused an entry for a reason. The wire has only the reason's text.
+// isRefusal reports whether err is the ledger's refusal of an entry for the given reason. It compares texts, because
+// only an error's text crosses the network.
 func isRefusal(err, reason error) bool {
 	return err != nil && strings.Contains(err.Error(), reason.Error())
 }
@@ -129,8 +130,8 @@ func (x *Exchange) deposit(ctx context.Context, d record.Deposit) error {
 	return err
 }
 
-// reverse takes back the credits of a reversal, and returns them if it was undone. A chargeback that needs the keepers
-// is an error until they have approved it.
+// reverse charges back the credits of a payment that was reversed, and deposits them again if the reversal was later
+// undone. If the chargeback needs the keepers' approval, reverse fails until they have given it.
 func (x *Exchange) reverse(ctx context.Context, payment string, o Order, r Reversal) error {
 	credits := record.Amount(mulDiv(uint64(o.Credits), min(r.Minor, o.Cost.Minor), o.Cost.Minor, false))
 	level, err := x.Ledger.Level(ctx)

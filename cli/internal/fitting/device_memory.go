@@ -20,10 +20,10 @@ type MemoryNeed struct {
 }
 
 // Reserve raises the job's minimum device memory to the need, and fails if no node that fits has that much. It returns
-// the offers that it has compared. The gateway cannot tell a need from a wish, so it would advise a --min-vram below
-// it.
+// the offers that it has compared. The client makes this check because the gateway does not know that the amount is
+// required, and would advise a lower --min-vram.
 func (need MemoryNeed) Reserve(ctx context.Context, cl *client.Client, r *client.Request) ([]wire.NodeOffer, error) {
-	if need.Bytes == 0 || need.Bytes <= r.Needs.VRAM && r.Overflow < 0 { // The second job waits for the tenant's nodes.
+	if need.Bytes == 0 || need.Bytes <= r.Needs.VRAM && r.Overflow < 0 { // A job without overflow waits for its own nodes.
 		return nil, nil
 	}
 	raises := need.Bytes > r.Needs.VRAM
@@ -64,8 +64,9 @@ func ReservationFor(estimate uint64, offers []wire.NodeOffer) uint64 {
 	return estimate + min(margin, room)
 }
 
-// ReservationWithGrowth is like ReservationFor, and adds as much of the growth as leaves an eighth of the largest GPU
-// to other programs. The growth is a guess, for which a job should not wait until a desktop is closed.
+// ReservationWithGrowth is like ReservationFor, and also reserves memory for expected growth, but leaves an eighth of
+// the largest GPU to other programs. The growth is only a guess, so it should not make the job wait for a completely
+// idle GPU.
 func ReservationWithGrowth(estimate, growth uint64, offers []wire.NodeOffer) uint64 {
 	largest := largestGPUOf(offers)
 	most := largest - largest/8

@@ -15,8 +15,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// checkAdvice returns an error if the gateway would refuse a job with the advice to ask for less memory than it needs.
-// The error advises what a node that is large enough would take, or else names the memory.
+// checkAdvice handles a job that the gateway would refuse with the advice to ask for less memory, which cannot work. It
+// returns that refusal with better advice: the flags with which the node large would take the job, or else how to get
+// more memory. It returns nil if the gateway's answer needs no correction.
 func (need MemoryNeed) checkAdvice(
 	ctx context.Context, cl *client.Client, r client.Request, large record.NodeID, offers []wire.NodeOffer,
 ) error {
@@ -50,7 +51,7 @@ var (
 	minVRAM     = regexp.MustCompile(`without --min-vram|--min-vram (\S+)`)
 )
 
-// isAbove reports whether some advice would leave the job with less memory than it needs.
+// isAbove reports whether the need exceeds the memory that a gateway's advice tells the job to ask for.
 func (need MemoryNeed) isAbove(advice string) bool {
 	match := minVRAM.FindStringSubmatch(advice)
 	if match == nil {

@@ -22,8 +22,9 @@ type Preview struct {
 	others    int // the tasks besides the first, each of which loads and traces the model too
 }
 
-// PreviewOf returns evenly spaced quantiles of the samples by size, or nil if all should be metered. For each sample,
-// shapes has the position of the first one with the same shapes. The map has the number of elements of those.
+// PreviewOf chooses a few samples whose metered work stands for that of all, as evenly spaced quantiles by size. It
+// returns nil if all should be metered. For each sample, shapes has the position of the first sample with the same
+// shapes, and sizes has the number of elements of each of those first samples.
 func PreviewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
 	count := previewSamples
 	if len(sizes) > previewShapes {

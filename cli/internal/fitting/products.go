@@ -5,7 +5,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Products describes the matmuls of an ONNX job whose arithmetic its precision selects.
+// Products describes those matmuls of an ONNX job that run in float32 or int8, depending on the job's precision.
 type Products struct {
 	Precision kernel.Precision
 
@@ -18,8 +18,8 @@ func NewProducts(precision kernel.Precision, flop uint64, large kernel.Cost) Pro
 	return Products{precision, flop, large}
 }
 
-// Work returns about the nanoseconds that these matmuls take on the reference GPU in each precision, in a job with the
-// given FLOP. Both are zero if the job has none, or if the table of kernels lacks int8.
+// Work estimates the nanoseconds that these matmuls take on the reference GPU in float32 and in int8, scaled to a job
+// with the given FLOP. Both are zero if the job has no such matmuls, or if the table of kernels lacks int8.
 func (p Products) Work(gpu kernel.Reference, flop uint64) (inFloat32, inInt8 record.Work) {
 	if p.large.FLOP == 0 || !gpu.Kernels.Has(kernel.GemmRotated) {
 		return 0, 0

@@ -39,8 +39,9 @@ func readOnlyData(listing *wasmbin.Listing) (wasmbin.Segment, *Refusal) {
 
 func contains(s wasmbin.Segment, address uint32) bool { return address-s.Address < uint32(len(s.Data)) }
 
-// neededPart returns all of the read-only data if that is within the limit. Otherwise it returns the range that holds
-// the most of the addresses in the kernel's code. A range has no gaps, so a read of anything that is missing faults.
+// neededPart returns the read-only data to include in the kernel: all of it, if that is within maxConstants. Otherwise
+// it returns the contiguous range that covers most of the addresses in the kernel's code. Reading data outside that
+// range faults, so a wrong guess never gives a wrong result.
 func (k *kernel) neededPart(data wasmbin.Segment) wasmbin.Segment {
 	if len(data.Data) <= maxConstants {
 		return data
@@ -49,7 +50,8 @@ func (k *kernel) neededPart(data wasmbin.Segment) wasmbin.Segment {
 	if len(offsets) == 0 {
 		return wasmbin.Segment{}
 	}
-	// A compiler can fold a negative index into a table's address, or name a later element before the first.
+	// The range starts a margin before an address, because the code may read below it. A compiler can fold an index
+	// into a table's address.
 	const margin = 4 << 10
 	start, most := 0, 0
 	for i, offset := range offsets {
@@ -64,8 +66,8 @@ func (k *kernel) neededPart(data wasmbin.Segment) wasmbin.Segment {
 	return wasmbin.Segment{Address: data.Address + uint32(start), Data: part}
 }
 
-// offsetsInto returns, in ascending order, where the numbers in the kernel's code point to if they are addresses in the
-// segment.
+// offsetsInto treats every number in the kernel's code as a possible address. It returns the sorted offsets of those
+// that lie within the segment.
 func (k *kernel) offsetsInto(data wasmbin.Segment) (offsets []int) {
 	for _, f := range k.functions {
 		for _, in := range f.code {

@@ -14,8 +14,8 @@ import (
 var libraryFile = regexp.MustCompile(`^/usr/(include|lib|src/rustc)|^/(rustc|rust/deps)/|^wasisdk:|` +
 	`/(lib/clang|wasi-sysroot|rustlib|\.cargo)/|(^|/)idlemesh\w*\.h$|(^|/)(idlemesh|guest/rust)/src/\w+\.rs$`)
 
-// locate gives each instruction its position in the author's files. Those were compiled in the directory in which the
-// kernel's own function was, unlike the precompiled libraries.
+// locate gives each instruction its position in the author's files. It tells those from precompiled libraries by their
+// compilation directory, which is the same as that of the kernel's own function.
 func (k *kernel) locate(debug *stacktrace.DWARF) {
 	var addresses []uint64
 	for _, f := range k.functions {

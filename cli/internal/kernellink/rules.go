@@ -7,8 +7,8 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// Package custom has the last word on a kernel. This file finds the mistakes that are common in C and Rust first,
-// because it can name the library function that is the cause, and what to do instead.
+// Package custom makes the final decision whether a kernel is valid. This file first looks for the mistakes that are
+// common in C and Rust, because it can name the library function that is the cause, and say what to do instead.
 
 // A caller is the last call from the author's code on the way to an instruction.
 type caller struct {
@@ -38,6 +38,8 @@ func (k *kernel) checkRules(data wasmbin.Segment) *Refusal {
 
 const moveToMain = "move that out of the kernel, which can neither print, use files, allocate nor call the host"
 
+// checkFunction checks a function and all that it calls, and refuses recursion and calls of the host. An error in
+// library code is blamed on from, the author's last call on the way there.
 func (c ruleChecker) checkFunction(f *function, from caller) *Refusal {
 	switch {
 	case c.checked[f]:
@@ -85,8 +87,9 @@ func (c ruleChecker) checkInstruction(code []instruction, here caller) *Refusal 
 	return nil
 }
 
-// prints reports whether a function of C's or Rust's library prints. The first rule that such a function breaks is that
-// of pointers to functions, which would mislead its caller. clang replaces printf with some of the others.
+// prints reports whether a function of C's or Rust's library prints. Such a function would otherwise be refused for
+// using function pointers, which would mislead the author. The list includes the functions with which clang replaces
+// printf.
 func prints(name string) bool {
 	switch name {
 	case "printf", "iprintf", "__small_printf", "vprintf", "fprintf", "fiprintf", "__small_fprintf", "puts", "fputs",

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Draws lists a provider's tasks whose pay is not final.
+// Draws lists a provider's tasks that were drawn, or selected for a check, so that their pay is not final yet.
 type Draws struct {
 	Undelivered   []DrawView `json:"undelivered,omitempty"`
 	AwaitingCheck []DrawView `json:"awaiting_check,omitempty"`
@@ -54,7 +54,8 @@ func (all *Draws) add(open []wire.OpenDraw) {
 	}
 }
 
-// UndeliveredText says what the provider still owes and by when, or returns "". It is for a node in any state.
+// UndeliveredText says for which tasks the provider still owes the evidence for a check, and by when, or returns "".
+// The text does not depend on the node's state.
 func (all Draws) UndeliveredText() string {
 	return all.undeliveredText("a node delivers only while it is on offer, and must do so before %v" +
 		penaltyText(all.isTeam))
@@ -79,7 +80,8 @@ func (all Draws) UndeliveredTextOf(forSale bool, duties []wire.Duty) string {
 	return all.undeliveredText("offer the device again before %v" + penaltyText(all.isTeam))
 }
 
-// undeliveredText completes the sum of the undelivered tasks with a format that takes their first deadline.
+// undeliveredText returns a summary of the undelivered tasks, followed by format filled in with their earliest
+// deadline.
 func (all Draws) undeliveredText(format string) string {
 	if len(all.Undelivered) == 0 {
 		return ""

@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Matches is like Pages for a query that a person has written. The attestations of a job or a lease are those under
-// which its providers won it, although these entries name no job.
+// Matches is like Pages for a query that a person has written. Attestations name no job or lease, so a query for those
+// of a job or a lease would match nothing. Matches instead returns the attestations under which the providers won it.
 func Matches(ctx context.Context, src Source, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
 	if !AsksForAttestationsOfLeases(q) {
 		return Pages(ctx, src, q)

@@ -86,7 +86,8 @@ func FindParty(
 		Text: fmt.Sprintf("%s is ambiguous: it matches %s and %s", prefix, found[0], found[1])}
 }
 
-// TenantKeys extends a policy's list of tenants by the keys with which their accounts have bought any of the sales.
+// TenantKeys returns all IDs that stand for the same accounts as a policy's listed tenants, among the listed IDs and
+// the buyers of the sales.
 func TenantKeys(
 	ctx context.Context, cl *client.Client, listed []record.NodeID, sold []sales.Sale,
 ) ([]record.NodeID, error) {

@@ -77,6 +77,7 @@ func (u *UsageReader) Read(ctx context.Context, src Source) ([]Usage, error) {
 	}), nil
 }
 
+// add applies one ledger entry. It tracks each job's tenant and each running lease, and counts a lease when it ends.
 func (u *UsageReader) add(by record.NodeID, at record.Millis, e record.Entry) {
 	if u.sums == nil {
 		u.tenants = map[record.Ref]record.NodeID{}
@@ -102,7 +103,8 @@ func (u *UsageReader) add(by record.NodeID, at record.Millis, e record.Entry) {
 	}
 }
 
-// useOf names the accounts as they are when a lease begins, so that a node's past stays with its former owner.
+// useOf returns the tenant, owner and device of a lease. It resolves the accounts as they are when the lease begins, so
+// that a node's past use stays with its former owner.
 func (u *UsageReader) useOf(l record.Lease) Use {
 	node := l.Bid.By()
 	return Use{

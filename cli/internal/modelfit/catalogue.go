@@ -22,8 +22,8 @@ func CatalogueModel(
 	return localModel(ctx, cat, text)
 }
 
-// ModelToAdd is like CatalogueModel in the working directory, but a directory with only an adapter takes no
-// precedence, because a tuned model is often named after it.
+// ModelToAdd is like CatalogueModel in the working directory, except that a local directory with only an adapter does
+// not hide the catalogue's model of the same name. A tuned model is often named after its adapter's directory.
 func ModelToAdd(ctx context.Context, cat catalogue.Catalogue, text string) (e catalogue.Entry, found bool, err error) {
 	if fitting.IsDir(text) && fitting.HasAny(text, "adapter*.safetensors") && !fitting.HasAny(text, "config.json") {
 		return localModel(ctx, cat, text)
@@ -49,7 +49,8 @@ func localModel(ctx context.Context, cat catalogue.Catalogue, text string) (e ca
 	return e, err == nil, err
 }
 
-// Finder returns a function that finds the files of a catalogue's models. The input "model" brings its adapter along.
+// Finder returns a function that resolves the names of a catalogue's models to their files. For the input "model", it
+// also returns the model's adapter.
 func Finder(ctx context.Context, cat catalogue.Catalogue) fitting.FindFunc {
 	return func(n fitting.Name) (string, map[string]string, error) {
 		e, found, err := CatalogueModel(ctx, cat, n.Dir, n.Text)

@@ -1,7 +1,9 @@
 // Package modelfit fits the jobs of the bundled modules that run models: ONNX graphs, the tensor service and language
 // models.
 //
-// Package fitting defines the term. A Fitter serves one job, and is not safe for concurrent use.
+// To fit a job is to check its inputs on the tenant's machine, and to raise its limits to what they need; see package
+// fitting. A sample is one run of a model's graph, and to trace it is to go through its operations without computing. A
+// Fitter serves one job, and is not safe for concurrent use.
 package modelfit
 
 import (

@@ -164,7 +164,8 @@ func (d *onnxJob) check(t term.Terminal) error {
 	return problems.report(t, d.Name, j)
 }
 
-// divide makes a pool of a job with a division elastic. It refuses any other job with state and several tasks.
+// divide handles a training job with several tasks. If its samples are divided among the ranks of a pool, it makes the
+// pool elastic, so that a lost rank is replaced. Any other job with state and several tasks is refused.
 func (d *onnxJob) divide(j *job.Job) error {
 	switch {
 	case d.Shards <= 1 || !j.Model.HasState():

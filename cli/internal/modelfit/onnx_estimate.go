@@ -95,6 +95,8 @@ type trace struct {
 	largestBatch int
 }
 
+// traceRuns goes through the given samples in order without computing them, and returns their total work and memory. It
+// adds each sample's error to problems.
 func traceRuns(j *job.Job, target onnx.Target, runs []int, problems *problemList) trace {
 	e, err := j.Model.NewEstimator(target)
 	if err != nil {

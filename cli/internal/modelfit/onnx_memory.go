@@ -26,6 +26,8 @@ func (d *onnxJob) fit(ctx context.Context, cl *client.Client) error {
 	return err
 }
 
+// onnxNeed describes a need for device memory, with the changes to the job that could reduce it. It suggests none if
+// the model's state alone exceeds the device.
 func (d *onnxJob) onnxNeed(bytes uint64) fitting.MemoryNeed {
 	remediesFor := func(device uint64) (remedies []string) {
 		if d.stateMemory >= device {

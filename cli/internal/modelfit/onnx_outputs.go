@@ -15,7 +15,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxSavedBuffers leaves room for the model's own within a task's 65,536 device buffers, files and appended ranges.
+// maxSavedBuffers limits the buffers that a job keeps for its outputs. A task may have 65,536 device buffers, files and
+// appended ranges, and the model needs some of them.
 const maxSavedBuffers = 60_000
 
 // The trainingOutputs type describes what a job holds on its device until it saves it. Sizes are in bytes.
@@ -29,7 +30,8 @@ type trainingOutputs struct {
 	stepTensors uint64 // the most that a task holds in its memory at once
 }
 
-// outputsOf takes the trace of a job, and the first sample of the same shapes for each sample.
+// outputsOf computes the size of a training job's outputs from its trace. For each sample, shapes has the position of
+// the first sample with the same shapes, whose results stand for it.
 func outputsOf(j *job.Job, t trace, shapes []int) trainingOutputs {
 	const allocationUnit = 256
 	o := trainingOutputs{state: t.State, inFloat32: t.Float32State}

@@ -19,6 +19,7 @@ type problem struct {
 	others       int // further samples with the same problem
 }
 
+// add records a sample's error, unless that is nil. An error that is already listed is only counted.
 func (l *problemList) add(sample string, err error) {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range joined.Unwrap() {
@@ -34,8 +35,8 @@ func (l *problemList) add(sample string, err error) {
 	}
 }
 
-// checkSamples checks the headers of all samples, and returns for each the position of the first sample with the same
-// shapes. The map has the number of elements of those first samples.
+// checkSamples checks the headers of all samples. For each sample, it returns the position of the first sample with the
+// same shapes. The map sizes has the number of elements of each of those first samples.
 func (l *problemList) checkSamples(j *job.Job) (firsts []int, sizes map[int]int) {
 	seen, sizes := map[string]int{}, map[int]int{}
 	var previous []onnx.Tensor

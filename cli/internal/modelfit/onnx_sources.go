@@ -14,8 +14,9 @@ import (
 
 const maxSourcesBytes = 16 << 20
 
-// takeSources removes job.SourcesFile from the inputs, and returns an unnamed input for each location in it. The list
-// names any of the tenant's files, so it counts only as an explicit input, and never because it lies beside a model.
+// takeSources removes job.SourcesFile from the inputs, and returns an unnamed input for each location of external data
+// that it lists. The list can name any of the tenant's files, so it is used only if the tenant passes it as an input,
+// and never merely because it lies beside a model.
 func (d *onnxJob) takeSources() (map[string]client.Input, error) {
 	i := slices.IndexFunc(d.Inputs, func(in client.Input) bool { return in.Name == job.SourcesFile })
 	if i < 0 {
@@ -48,6 +49,7 @@ func (d *onnxJob) takeSources() (map[string]client.Input, error) {
 	return inputs, nil
 }
 
+// addExcerpts adds an input for each excerpt of a weights file. It fails if the file has changed since it was listed.
 func addExcerpts(inputs map[string]client.Input, f job.SourceFile) error {
 	info, err := os.Stat(f.Path)
 	if err != nil || info.Size() != f.Size || info.ModTime().UnixNano() != f.Modified {

@@ -76,6 +76,9 @@ func (d *onnxJob) checkTensorService(t term.Terminal) error {
 	return nil
 }
 
+// estimateTensorService traces the job's messages without computing, and records their memory and the size of their
+// replies. It only checks the model if there are no messages, or if the starting state is on the mesh and cannot be
+// read.
 func (d *onnxJob) estimateTensorService(open job.Opener) error {
 	j, err := job.Open(nil, open)
 	if err != nil {
@@ -136,7 +139,8 @@ func (d *onnxJob) fitTensorService(ctx context.Context, cl *client.Client) error
 	return err
 }
 
-// checkDurability refuses a service with the code on which the Python package falls back to a chain of jobs.
+// checkDurability refuses a tensor service that cannot run as a durable service. The error has the code
+// message.NotDurable, on which the Python package falls back to a series of ordinary jobs.
 func (d *onnxJob) checkDurability(ctx context.Context, cl *client.Client) error {
 	if !d.Service {
 		return nil

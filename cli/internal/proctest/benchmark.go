@@ -56,6 +56,7 @@ func storeBenchmark(program, home string) error {
 	return writeFile(BenchmarkFile(home), signed.Raw())
 }
 
+// measureCPU benchmarks this machine's CPU with the given meshctl program.
 func measureCPU(program string) (none record.Signed[record.Bench], err error) {
 	home, err := os.MkdirTemp("", "benchmark")
 	if err != nil {

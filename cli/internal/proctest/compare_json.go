@@ -35,9 +35,10 @@ var comparedCommands = []string{
 	"market reserve --from 2h --gpu none --max-total 1",
 }
 
-// CompareJSON runs the same commands as two tenants of the same mesh, of which the first has an earlier release. The
-// second must get the same exit codes, and each field that the first gets in its output and in its messages. A command
-// that the release refuses as invalid is left out, because the release may lack one of its flags.
+// CompareJSON checks that the JSON output stays compatible with an earlier release. It runs the same commands as two
+// tenants of one mesh, one with each release. The current release must give the same exit codes, and every field that
+// the earlier one gives in its output and its messages. A command that the earlier release rejects as invalid is left
+// out, because that release may lack one of its flags.
 func (m *Mesh) CompareJSON(released, current string) {
 	m.Helper()
 	m.WriteFile("probe.wasm", Probe(m))
@@ -112,6 +113,7 @@ func fieldsOf(r Result) fields {
 
 var idKey = regexp.MustCompile(`^[a-z2-7]{52}$`)
 
+// add records the type of the JSON value v at a path, and of every value nested in it.
 func (f fields) add(path string, v any) {
 	switch v := v.(type) {
 	case nil:

@@ -1,8 +1,9 @@
 // Package proctest runs real meshctl processes for tests, from Go and from txtar scripts.
 //
-// Each party of a [Mesh] has a name, a home and a log. The processes share the caches of package sandboxtest, get ports
-// that no concurrent test uses, and end with their test, which shows their logs if it has failed. A test skips if a
-// tool or root is missing. A Mesh's methods are safe for concurrent use. Only tests import this package.
+// A party is one user or machine of a [Mesh]. It has a name, a home and a log. The processes share the caches of
+// package sandboxtest, get ports that no concurrent test uses, and end with their test, which shows their logs if it
+// has failed. A test skips if a tool or root is missing. A Mesh's methods are safe for concurrent use. Only tests
+// import this package.
 package proctest
 
 import (
@@ -28,7 +29,7 @@ const defaultTimeout = 4 * time.Minute
 // mode until it joins. Set the fields before the commands that they should affect.
 type Mesh struct {
 	testing.TB
-	// Dir holds the homes and logs, and is the working directory of all commands.
+	// Dir holds the parties' homes and logs, and is the working directory of all commands.
 	Dir string
 	// Join is the argument of `mesh join`, which Init sets.
 	Join string
@@ -260,7 +261,7 @@ func poll(timeout time.Duration, done func() bool) bool {
 	}
 }
 
-// Path returns a path in Dir. That of a party's name is its home.
+// Path returns a path in Dir. The path of a party's name is that party's home.
 func (m *Mesh) Path(elements ...string) string {
 	return filepath.Join(m.Dir, filepath.Join(elements...))
 }

@@ -39,8 +39,8 @@ func (s selfHosted) Run() int {
 	return s.tests.Run()
 }
 
-// Meshctl returns the path of this tree's meshctl. That is the test binary if Main has made it so, or else
-// IDLEMESH_MESHCTL, which must be a fresh build, or else the result of Build.
+// Meshctl returns the path of this tree's meshctl. It is the test binary if Main has set that up. Otherwise it is the
+// value of IDLEMESH_MESHCTL, which must be a fresh build, or else the result of Build.
 func Meshctl(t testing.TB) string {
 	t.Helper()
 	if os.Getenv(selfVariable) != "" {
@@ -148,8 +148,8 @@ var repositoryRoot = sync.OnceValues(func() (string, error) {
 	return filepath.Dir(strings.TrimSpace(string(goMod))), err
 })
 
-// listSources lists the source directories. Go's test cache does not see what other processes read, but now reruns the
-// tests when any file in these directories changes.
+// listSources reads the source directories, so that Go's test cache depends on them. The cache does not see the files
+// that other processes read, so it would otherwise reuse results after the sources of meshctl had changed.
 var listSources = sync.OnceValue(func() error {
 	root, err := repositoryRoot()
 	if err != nil {

@@ -74,8 +74,7 @@ func status(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// This function implements the script command "until PATTERN COMMAND", which repeats COMMAND until its stdout matches
-// PATTERN.
+// until implements the script command "until PATTERN COMMAND", which repeats COMMAND until its stdout matches PATTERN.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until PATTERN COMMAND [ARG…]")

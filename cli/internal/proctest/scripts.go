@@ -71,6 +71,7 @@ func (s Scripts) Run(t *testing.T) {
 	}})
 }
 
+// modules returns the Wasm files that every script gets, by file name.
 func (s Scripts) modules(t testing.TB) map[string][]byte {
 	modules := map[string][]byte{
 		"probe.wasm": Probe(t),

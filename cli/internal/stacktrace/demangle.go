@@ -86,7 +86,8 @@ func (d *demangler) identifier(separator string) string {
 	return d.text[d.pos-n : d.pos]
 }
 
-// legacyPath requires the final hash, which distinguishes Rust's symbols from those of C++.
+// legacyPath decodes a symbol of the legacy scheme. It requires the final hash, which distinguishes Rust's symbols from
+// those of C++.
 func (d *demangler) legacyPath() string {
 	var parts []string
 	for !d.failed {

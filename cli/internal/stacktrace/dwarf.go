@@ -80,6 +80,8 @@ func (q *query) coveredBy(e *dwarf.Entry) (covered []*Location) {
 	return covered
 }
 
+// searchUnit finds the locations of the addresses in one compilation unit: first their own lines, and then the calls
+// through which they were inlined.
 func (q *query) searchUnit(unit *dwarf.Entry) {
 	table, _ := q.data.LineReader(unit)
 	if table == nil {
@@ -101,7 +103,7 @@ func (q *query) searchUnit(unit *dwarf.Entry) {
 			continue
 		}
 		for _, l := range q.coveredBy(e) {
-			if len(l.Lines) > 0 { // An outer call precedes those that were inlined into it.
+			if len(l.Lines) > 0 { // Outer calls come first in DWARF, but last in Lines.
 				l.Lines = slices.Insert(l.Lines, 1, SourceLine{files[file].Name, int(line)})
 			}
 		}
