@@ -8,8 +8,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The machines of a mesh that was shut down start again in any order. A service's provider then holds the only receipt
-// for the responses that it has given, and a cut would void that. This file keeps the lease open for it.
+// When a whole mesh is shut down, its machines may restart in any order. If the gateway comes back first, it would cut
+// the lease of a service whose provider is still down. That provider holds the only receipt for the responses that it
+// has given, and would lose its pay. This file keeps such a lease open until the provider returns.
 
 // mayRetryStart reports whether a run's provider, which has just failed to respond, is asked again.
 func (g *Gateway) mayRetryStart(a *attempt) bool {
@@ -20,9 +21,9 @@ func (g *Gateway) mayRetryStart(a *attempt) bool {
 	return time.Since(a.lastEvent) < env.ProviderTimeout
 }
 
-// awaitsReturn reports whether a service's provider has been silent since the gateway started, and the tenant would
-// gain nothing from the end of its lease. The tenant gains if it has cancelled the job, or has called the service while
-// another provider could run it.
+// awaitsReturn reports whether to keep waiting for a service's provider that has been silent since the gateway
+// restarted. The gateway waits unless ending the lease would help the tenant. That is so if the tenant has cancelled
+// the job, or has called the service while another provider could run it.
 func (g *Gateway) awaitsReturn(a *attempt) bool {
 	isPlainService := a.Body.Service && !a.Body.Pool && !a.Terms.IsDurable()
 	isRestarted := a.logged == leaseRecovered && a.epoch == a.Lease.Value.Epoch
@@ -32,7 +33,8 @@ func (g *Gateway) awaitsReturn(a *attempt) bool {
 	j := a.job
 	j.mu.Lock()
 	t, isLeased := a.taskLocked()
-	// Nobody awaits the end of a job that the gateway has given up, or of one that a program has left behind.
+	// A cancellation counts only if the tenant waits for it. That excludes a job that the gateway itself has failed,
+	// and one that is cancelled automatically when its client goes away.
 	isCancelled := j.plan.Cancelled() && j.failure.cause == nil && a.Body.Labels[wire.AttendedLabel] == ""
 	isWanted := j.served.isWanted
 	j.mu.Unlock()

@@ -174,7 +174,7 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 	hasLeft := r.Interim() && a.end.Renewal == nil
 	preempted := hasLeft && a.preempted()
 	task, _ := a.task()
-	// The ledger excuses one move of a task, and a further one uses a retry.
+	// A task that the gateway moves to another provider does not use up a retry, but the ledger allows that only once.
 	moved := hasLeft && !preempted && (a.progress.slow != nil || a.isRefuted && task.Moved == 0)
 	if a.err = g.settle(ctx, a, preempted, moved); a.err != nil {
 		return failing

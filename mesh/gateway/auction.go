@@ -62,7 +62,8 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		w.Lease.Epoch, w.Lease.Reserve = j.plan.Epoch, reserve
 		lease, errSign := record.Sign(g.env.Key, w.Lease)
 		err = errors.Join(err, errSign)
-		// A lease that lacks its reserve would be refused, and would count against the task's snapshot.
+		// The ledger would refuse a paid lease with no credits reserved, and that failure would be blamed on the task's
+		// snapshot.
 		lacksReserve := reserve == 0 && !j.signed.Value.IsFree()
 		if errSign != nil || lacksReserve || !j.needsProviderLocked(w.Task) || !g.keepStateLocked(j) {
 			g.fleet.Release(w.Task)

@@ -73,8 +73,8 @@ func checkFailure(shard int, t plan.Task, mode record.CheckMode) *wire.Error {
 	return nil
 }
 
-// earlierResponsesFailureLocked returns an error if a verified service may have sent responses that no check has
-// accepted. Unlike outputs, those of an earlier attempt are not replaced by the next.
+// earlierResponsesFailureLocked returns an error if a service whose tenant pays for full checks may have sent responses
+// that no check has accepted. A later attempt replaces an earlier one's outputs, but cannot take back its responses.
 func (j *job) earlierResponsesFailureLocked(shard int) *wire.Error {
 	if !j.body.Service || j.signed.Value.Check != record.CheckAll {
 		return nil
@@ -83,7 +83,7 @@ func (j *job) earlierResponsesFailureLocked(shard int) *wire.Error {
 	hasNotPassed := func(s plan.Settlement) bool { return !s.Checked.Accepts() }
 	all := t.Settlements()
 	isComplete := len(all) == int(t.Attempt)
-	if j.signed.Value.IsDurable() { // It lists no lease that has passed.
+	if j.signed.Value.IsDurable() { // A durable service's plan omits the leases that have passed.
 		isComplete = t.Chain.Lost == 0
 	}
 	if isComplete && !slices.ContainsFunc(all, hasNotPassed) {

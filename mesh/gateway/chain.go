@@ -47,7 +47,8 @@ func (g *Gateway) keepStandbyStates() {
 	}
 }
 
-// joinChainLocked tells an attempt of a durable service what has come before its lease.
+// joinChainLocked initialises a durable service's attempt from its earlier leases: the snapshot from which it resumes,
+// and how long the service has run.
 func (a *attempt) joinChainLocked() {
 	j := a.job
 	chain := j.plan.Tasks[0].Chain
@@ -57,7 +58,8 @@ func (a *attempt) joinChainLocked() {
 		a.From = new(s.Snapshot.Snapshot)
 	}
 	a.Awake = chain.Awake
-	// A renewal pays for calls that came before it, so only the whole run bounds its work and its rent.
+	// The service keeps running between a receipt and its renewal, so a renewal also pays for calls from before it was
+	// signed. Its work and rent are therefore bounded by the time since the whole run began.
 	if a.Lease.Value.Renews != (record.Ref{}) {
 		a.begin = chain.Began + chain.Idle - env.MaxClockSkew
 	}
@@ -82,6 +84,6 @@ func (a *attempt) nextLeaseLocked(now record.Millis, pay record.Amount, drawn bo
 	return l, true
 }
 
-// isAsleepLocked reports whether a durable service has no run. An attempt outlasts the moment between a settlement and
-// its renewal.
+// isAsleepLocked reports whether a durable service has no run. It also requires that no attempt is active, because the
+// plan alone shows no lease in the moment between a settlement and its renewal.
 func (j *job) isAsleepLocked() bool { return j.plan.IsAsleep() && len(j.attempts) == 0 }

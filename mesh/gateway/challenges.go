@@ -11,8 +11,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// From record.LevelDelivery on, a provider may be away when its payout is challenged. The job's gateways hold the
-// transcript, so they answer in its place.
+// A challenge is a dispute in the ledger about a payout, and must be answered with the run's transcript. From
+// record.LevelDelivery on, the provider may be offline by then. The job's gateways also hold the transcript, so they
+// answer in its place.
 
 const (
 	// challengesEvery is the interval between polls for challenges, and the time limit of one attempt to answer. A

@@ -25,8 +25,8 @@ const (
 	maxGuestMemory = 4 << 30
 )
 
-// A checkCapacity is the memory in bytes that a recomputation has on the gateway's CPU. The module can also use what
-// the device's buffers leave.
+// A checkCapacity is the memory in bytes that a recomputation has on the gateway's CPU, for device buffers and for the
+// guest. The guest can also use whatever the device buffers leave free.
 type checkCapacity struct{ device, guest uint64 }
 
 func (c Config) checkCapacity() checkCapacity {
@@ -58,11 +58,12 @@ func (c checkCapacity) shortage(j record.Job) string {
 	return ""
 }
 
-// A checkGap counts the providers that could get a job, and those on which a task could exceed every checker.
+// A checkGap counts the providers that could get a job, and among them the uncovered ones, on which a task could use
+// more memory than any checker has.
 type checkGap struct {
 	providers, uncovered int
-	// Of the uncovered providers, checked is the device memory in bytes up to which a task is checked on each of them,
-	// and largest is the most that it could use on one.
+	// Both sizes are bytes of device memory on the uncovered providers. A task that uses at most checked can be checked
+	// on each of them, and largest is the most that a task could use on any of them.
 	checked, largest uint64
 }
 
@@ -85,7 +86,7 @@ func (c checkCapacity) gap(j record.Job, providers []fleet.Cover) checkGap {
 	return g
 }
 
-// decide says whether a job can be checked, either within the capacity or by other providers.
+// decide says whether a job's tasks can be checked, either on the gateway's CPU or by other providers.
 func (c checkCapacity) decide(j record.Job, gatewayOnly bool, others fleet.Coverage) wire.CheckableReply {
 	shortage, gap := c.shortage(j), c.gap(j, others.Providers)
 	switch {
@@ -97,7 +98,8 @@ func (c checkCapacity) decide(j record.Job, gatewayOnly bool, others fleet.Cover
 			humanize.Size(gap.checked))}
 	case gatewayOnly:
 		return wire.CheckableReply{No: true, Why: shortage + ", and no provider may check this job"}
-	// The providers that have a checker must not escape their checks, but a paid check has to be certain.
+	// Only some providers have a checker. The job stays subject to checks, so that those providers do not escape them.
+	// If the tenant pays to have every task checked, however, partial coverage is not enough.
 	case slices.ContainsFunc(others.Providers, func(p fleet.Cover) bool { return p.CheckerVRAM > 0 }):
 		return wire.CheckableReply{No: j.Check == record.CheckAll, Why: fmt.Sprintf(
 			"%s, and another provider could check only %d of the %d that fit",

@@ -13,6 +13,15 @@
 //
 // A Gateway is safe for concurrent use. The lock order is the follower's, then a job's, then that of the job table or a
 // service. Except in jobTable, the suffix Locked means that the caller holds the job's lock.
+//
+// # Terms
+//
+//   - A lease is the contract for one attempt at a task. It is settled with the provider's receipt, or cut without one.
+//   - An interim receipt bills a run that ended before its task did.
+//   - A check recomputes a task, on a machine that is called a checker. Work that a check rejects is refuted.
+//   - A service is a job that answers calls. A durable service saves its state in snapshots, and sleeps when idle.
+//   - A chain is the series of a durable service's leases. Each ends at a snapshot, and a renewal continues the run.
+//   - A pool is a job whose tasks, its ranks, send each other messages. An elastic pool survives the loss of a rank.
 package gateway
 
 import (

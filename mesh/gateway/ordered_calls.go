@@ -75,8 +75,9 @@ func (g *Gateway) callInOrder(
 	return rep, err
 }
 
-// answerWithoutProvider answers the question which call a service needs next, if the provider must not be asked. A
-// question wakes no service.
+// answerWithoutProvider handles a caller's query for the number of the next call that a service expects. It answers
+// from the snapshot of a sleeping service, because a query must not wake it. It reports false if the provider must be
+// asked.
 func (g *Gateway) answerWithoutProvider(j *job) (rep wire.OrderedReply, isAnswered bool, _ error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -99,7 +100,8 @@ func (j *job) addSavedLocked(rep *wire.OrderedReply) {
 	if s := j.tasks[0].snapshot; s != nil {
 		rep.Saved = s.Calls
 	}
-	// A service that has started anew saves its initialisation, which restores none of its calls.
+	// Resumed tells the caller that the service may have lost calls. A service that has restarted from nothing counts
+	// too: it saves a snapshot of its initialisation, but that restores no calls.
 	chain := j.plan.Tasks[0].Chain
 	rep.Resumed = rep.Next == rep.Saved+1 && (chain.Interrupted || rep.Saved == 0 && chain.Lost > 0)
 }

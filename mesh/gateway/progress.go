@@ -133,9 +133,9 @@ func (g *Gateway) mayMove(a *attempt) bool {
 		g.fleet.HasOtherOffer(a.job.signed, a.provider())
 }
 
-// rememberSlowRun is called after a task was moved. If the run began the task, the next one starts from the beginning
-// too, so that both do the same work. A service's work depends on its requests, and cannot be compared. A CPU is slow
-// whenever it yields to its owner, so only challenges judge its speed.
+// rememberSlowRun records the progress of a run that was moved for being slow, for comparison with the next run. It
+// does so only if the run began the task, and drops the snapshot, so that both runs do the same work. It skips a
+// service, whose work depends on its requests, and a CPU, which is slow whenever it yields to its owner.
 func (a *attempt) rememberSlowRun() {
 	isCPU := a.Lease.Value.Bid.Value.Device.Backend == "cpu"
 	if a.From != nil || a.logged == leaseRecovered || a.Body.Service || isCPU {

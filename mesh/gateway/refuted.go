@@ -9,11 +9,11 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A task resumes before its earlier lease has been checked. This file makes it start again if that check fails, and
-// ends a job whose tasks cannot start again.
+// A task may resume from an earlier lease's snapshot before that lease has been checked. If the check then fails, this
+// file restarts the task from the beginning, or ends the job if its tasks cannot restart.
 
-// followsLineageLocked reports whether each task's state comes only from its own earlier leases. A rank of a pool
-// shares the state of the others, and a durable service has no beginning to return to.
+// followsLineageLocked reports whether each task's state comes only from its own earlier leases, so that the task can
+// restart alone. A pool's rank also depends on the other ranks, and a durable service cannot return to its beginning.
 func (j *job) followsLineageLocked() bool { return !j.body.Pool && !j.signed.Value.IsDurable() }
 
 // isRefutedLocked reports whether a task's snapshot holds work that a check has rejected.

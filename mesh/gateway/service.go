@@ -14,7 +14,8 @@ import (
 type serviceStats struct {
 	calls uint64
 	last  []uint64 // ring buffer of the last maxServed latencies, in microseconds
-	// The isWanted field is set once a client has sent a call through this process, as it does without a path of its own.
+	// isWanted is set once a client has sent a call through this process, which a client does when it has no direct
+	// connection to the provider.
 	isWanted bool
 }
 

@@ -116,8 +116,9 @@ func (g *Gateway) settleSavedWork(ctx context.Context, a *attempt) bool {
 	return err == nil
 }
 
-// preferSavedWork replaces a run's interim receipt by that of the lease's snapshot, if the snapshot is further. A lease
-// starts again after both nodes have shut down, but the task goes on from the snapshot, whose work must be paid.
+// preferSavedWork replaces a run's interim receipt with the receipt of the lease's last snapshot, if that bills more
+// work. This happens when a lease has restarted from the beginning after both nodes shut down. The next lease resumes
+// from the older, further snapshot, so the work up to that snapshot must be paid.
 func (g *Gateway) preferSavedWork(ctx context.Context, a *attempt) {
 	r := a.end.Receipt.Value
 	if a.logged != leaseRecovered || r.End != record.NodeLost || !r.Interim() {
@@ -129,7 +130,8 @@ func (g *Gateway) preferSavedWork(ctx context.Context, a *attempt) {
 	}
 }
 
-// savedWork returns the receipt of the task's snapshot, if an attempt has saved that and the ledger would pay for it.
+// savedWork returns the receipt that the provider signed with the task's snapshot. It reports false unless this attempt
+// has saved that snapshot, and the ledger would pay the receipt.
 func (g *Gateway) savedWork(a *attempt) (_ wire.SavedWork, ok bool) {
 	saved, ok := g.storage.SavedWork(a.Lease)
 	a.job.mu.Lock()

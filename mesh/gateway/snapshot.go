@@ -21,8 +21,8 @@ type snapshot struct {
 // snapshot itself may be the cause, so the task restarts from the beginning.
 const maxResumes = 3
 
-// saveReportedSnapshot saves the run's latest snapshot once its lease is in the ledger. A lease that never gets there
-// counts as no attempt, so nobody would answer for the state from which the next one resumed.
+// saveReportedSnapshot saves the run's latest snapshot, but only once its lease is in the ledger. A lease that never
+// reaches the ledger cannot be checked or fined, so no other lease may resume from its state.
 func (g *Gateway) saveReportedSnapshot(a *attempt) {
 	if len(a.saved.Saved) == 0 || a.Terms.IsDurable() { // Only a settlement changes the state of a durable service.
 		return
@@ -49,7 +49,8 @@ func (g *Gateway) saveSnapshot(a *attempt, e wire.LeaseEvent) {
 	}
 	g.fleet.MarkSavable(j.signed.By(), a.Body.Module.Ref)
 	err = g.storage.SaveSnapshot(a.Lease, e.Saved, own)
-	// After an error, a restart would find the record of the replaced snapshot.
+	// The replaced snapshot must stay if writing the new record failed, because a restart would still find the old
+	// record.
 	mayBeNeeded := err != nil || j.otherTaskHas(a.Lease.Value.Shard, replaced)
 	g.storage.ReleaseSnapshot(j.signed, a.provider(), replaced, mayBeNeeded)
 	if w := e.SavedWork; w != nil && w.Receipt.Value.Interim() && w.Receipt.Value.Usage.Work <= own {

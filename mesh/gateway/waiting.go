@@ -26,7 +26,8 @@ type waitState struct {
 	refusedAt record.Millis
 }
 
-// isNews reports whether watchers have yet to hear of a wait, or of its reason. It counts the report as made.
+// isNews reports whether the job's watchers have not yet been told of this wait, or of its reason. It assumes that the
+// caller then tells them.
 func (w *waitState) isNews(attempt uint32, refusal string) bool {
 	switch {
 	case attempt > w.attempt:

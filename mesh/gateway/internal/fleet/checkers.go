@@ -56,14 +56,14 @@ func (f *Service) checkersLocked(t market.Task) (list []Checker) {
 	return list
 }
 
-// concernsOnlyPlacement reports whether a reason against running a task is none against checking it. The filters that
-// say who may see the job's data also bind a checker.
+// concernsOnlyPlacement reports whether a reason that keeps a node from running a task still lets it check the task.
+// The filters that say who may see the job's data do not, because they also bind a checker.
 func concernsOnlyPlacement(r market.Reason) bool {
 	return r == market.TooExpensive || r == market.WrongModel || r == market.TooFar || r == market.Unreliable
 }
 
-// partyLocked returns whose word a node's answer is. That is its owner's, except in a team, which looks for faulty
-// devices and not for cheats.
+// partyLocked returns the party that stands behind a node's answers, so that two nodes of one party do not count as
+// independent. It is the node's owner, except in a team, where checks look for faulty devices and not for cheats.
 func (f *Service) partyLocked(node record.NodeID) record.NodeID {
 	if f.env.IsTeam() {
 		return node

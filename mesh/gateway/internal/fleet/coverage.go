@@ -69,8 +69,8 @@ func (f *Service) providersLocked(t market.Task) (_ map[record.NodeID]Checker, f
 	return all, prospect.Final
 }
 
-// largestWithRoom returns the two largest independent checkers whose limits allow a job's memory and inputs, the
-// larger first. One of them is the best checker of any provider.
+// largestWithRoom returns the two largest mutually independent checkers whose limits allow a job's memory and inputs,
+// the larger first. Two suffice, because any provider is independent of at least one of them.
 func (f *Service) largestWithRoom(ctx context.Context, all []Checker, q wire.PreflightRequest) (two []Checker) {
 	limits := q.Quote.Terms.Limits
 	slices.SortStableFunc(all, func(a, b Checker) int { return cmp.Compare(b.vram, a.vram) })

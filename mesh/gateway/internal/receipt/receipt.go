@@ -86,8 +86,8 @@ func (c Run) Check(r record.Receipt) error {
 	return nil
 }
 
-// checkSaved validates a receipt that hands a durable service back. Such a receipt costs the job no retry, so a
-// provider could stall the service for ever with receipts that save no state.
+// checkSaved validates a receipt that ends a durable service's lease as record.Saved. Such a receipt costs the job no
+// retry, so without this check a provider could stall the service for ever with receipts that save no state.
 func (c Run) checkSaved(r record.Receipt) error {
 	switch {
 	case r.SavesState() != (r.Outputs != record.Ref{}) || !r.SavesState() && r.Usage.Work > 0:

@@ -24,7 +24,7 @@ type Journal struct {
 type entry struct {
 	Lease   record.Ref   `cbor:"1,keyasint,omitzero"`
 	Request trace.Digest `cbor:"2,keyasint,omitzero"`
-	// Message is empty if the log has it already, or Chunk does.
+	// Message is empty if the log already has the message, or if Chunk contains it.
 	Message []byte `cbor:"3,keyasint,omitempty"`
 	// Chunk holds all messages that were in no chunk before.
 	Chunk    *record.Blob `cbor:"4,keyasint,omitempty"`
@@ -44,7 +44,8 @@ func (j *Journal) aead() cipher.AEAD {
 	return aead
 }
 
-// append adds an entry. A response is not synced, because nothing depends on it before the next message.
+// append writes an entry to the journal. An entry for a response is not synced, because nothing depends on it until the
+// next message, whose sync covers it.
 func (j *Journal) append(e entry) error {
 	plain, err := record.Encode(e)
 	if err != nil {

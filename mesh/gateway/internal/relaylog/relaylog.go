@@ -114,6 +114,8 @@ func (l *Log) commitLocked(e entry) {
 	l.applyLocked(e)
 }
 
+// applyLocked applies a journal entry to the log in memory. The entry records a response, or a message to a lease, or
+// that the pending messages have moved to a chunk in the store.
 func (l *Log) applyLocked(e entry) {
 	if e.isResponse() {
 		l.relayed[e.Lease][e.Index].Response = e.Response

@@ -10,8 +10,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A pending check keeps a job's data beyond its retention and beyond its tenant's wish, because either would otherwise
-// end the check. This file deletes such data once the check is over.
+// A pending check keeps a job's data even after its retention has ended or its tenant has asked for erasure, because a
+// tenant could otherwise stop the check. This file deletes such data once the check is over.
 
 // erasuresDir holds a deferredErasure for each such job.
 const erasuresDir = "erasures"
@@ -27,11 +27,11 @@ type erasureTable struct {
 	all map[record.Ref]deferredErasure
 }
 
-// atOnce is the time of an erasure that the tenant has asked for.
+// atOnce is the deadline of an erasure that the tenant has asked for, which is due as soon as no check needs the data.
 const atOnce record.Millis = 0
 
-// deferErasure has a job's data erased after the given time. A longer retention postpones an earlier time, unless that
-// is atOnce.
+// deferErasure schedules the erasure of a job's data for after the given time. If one is already scheduled, the later
+// time wins, except that atOnce always wins.
 func (s *Service) deferErasure(j Job, after record.Millis) error {
 	t := &s.erasures
 	t.mu.Lock()
@@ -47,7 +47,7 @@ func (s *Service) deferErasure(j Job, after record.Millis) error {
 	return nil
 }
 
-// postponeErasure keeps a deferred erasure, if the job has one, from cutting short a retention that has been renewed.
+// postponeErasure moves a job's scheduled erasure, if it has one, to the end of a retention that has been extended.
 func (s *Service) postponeErasure(j Job, until record.Millis) error {
 	if _, known := s.erasures.get(j.Ref()); !known {
 		return nil

@@ -19,11 +19,12 @@ import (
 )
 
 const (
-	maxHubFetches = 4 // at a time, of which an account has one
+	maxHubFetches = 4 // concurrent fetches in all; each account may have one
 	// hubQuotas is how many times its quota an account may have downloaded in an hour. The quota alone would not limit
 	// requests that fail or are abandoned, which cost the caller nothing.
 	hubQuotas = 4
-	// A gateway waits for a rate limit for as long as an upload would take at slowUplink, within these bounds.
+	// If the hub rate-limits a fetch, the gateway waits for as long as the tenant's upload would take at slowUplink,
+	// within these bounds.
 	minHubPatience = 5 * time.Second
 	maxHubPatience = 6 * time.Minute // The hub counts requests in windows of five minutes.
 	slowUplink     = 20e6 / 8        // bytes per second
@@ -171,7 +172,7 @@ func (s *Service) hubFailure(f wire.HubFile, err error) error {
 	return wire.Refuse(wire.NotFound, err.Error())
 }
 
-// A failureNoter remembers its reader's error, which tells the hub's failures from the disk's.
+// A failureNoter remembers its reader's error, so that the caller can tell a failure of the hub from one of the disk.
 type failureNoter struct {
 	io.Reader
 	err error
@@ -185,7 +186,7 @@ func (r *failureNoter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A hubReporter tells the caller now and then how many bytes were written to it.
+// A hubReporter is a writer that counts bytes, and periodically reports that progress to the RPC's caller.
 type hubReporter struct {
 	wire.HubProgress
 	send func(wire.HubProgress) error

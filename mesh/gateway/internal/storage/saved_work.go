@@ -41,8 +41,8 @@ func (s *Service) SavedWork(lease record.Signed[record.Lease]) (w wire.SavedWork
 // manifestWait is how long a lost task waits for a disk that refuses the manifest of its saved work.
 const manifestWait = 5 * time.Minute
 
-// StoreManifest must succeed before saved work is settled. The provider keeps no copy of its manifest, and so could
-// never deliver it.
+// StoreManifest stores the manifest of saved work, and retries for up to manifestWait. It must succeed before the work
+// is settled, because the provider keeps no copy of that manifest, and could never deliver it for a check.
 func (s *Service) StoreManifest(ctx context.Context, j Job, w wire.SavedWork) error {
 	ctx, cancel := context.WithTimeout(ctx, manifestWait)
 	defer cancel()

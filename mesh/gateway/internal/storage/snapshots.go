@@ -70,8 +70,9 @@ func (s *Service) writeSnapshot(job record.Ref, shard uint32, f snapshotFile) er
 	return env.WriteFile(s.snapshotPath(job, shard), b)
 }
 
-// ReleaseSnapshot takes a snapshot that its task has left behind off its provider's quota. It has the snapshot deleted,
-// unless the caller or another job may still need it. A check holds the snapshot from which its lease has resumed.
+// ReleaseSnapshot is called when a task no longer needs a snapshot. It stops charging the snapshot to its provider's
+// quota, and has it deleted unless the caller or another job may still need it. A pending check is not affected,
+// because it has its own hold on the snapshot from which its lease resumed.
 func (s *Service) ReleaseSnapshot(j Job, provider record.NodeID, snapshot record.Blob, mayBeNeeded bool) {
 	s.access.uncount(provider, snapshot)
 	store, ok := s.blobs.(interface {

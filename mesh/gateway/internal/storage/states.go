@@ -62,8 +62,8 @@ func savedBlobs(m record.Manifest) []record.Blob {
 	return append(receipt.Outputs(m), m.State.Blobs()...)
 }
 
-// StoreState is like StoreOutputs for a receipt that ends as record.Saved. It fails unless the snapshot is here,
-// because the settlement makes the caller forget its calls.
+// StoreState is like StoreOutputs for a receipt that ends as record.Saved. It fails unless the gateway has the
+// snapshot, because once the lease is settled, the service's caller discards the calls that could rebuild that state.
 func (s *Service) StoreState(
 	ctx context.Context, j Job, run receipt.Run, r record.Receipt,
 ) (m record.Manifest, _ error) {
@@ -103,8 +103,8 @@ func (s *Service) StoreState(
 	return m, nil
 }
 
-// KeepState makes the snapshot in a manifest the one that this gateway holds of a service, at the expense of the
-// tenant's quota. If that snapshot is not here, it reports false and copies it in the background.
+// KeepState makes the snapshot in a manifest the service's current state on this gateway, and charges it to the
+// tenant's quota. If the snapshot is not here yet, KeepState reports false and copies it in the background.
 func (s *Service) KeepState(j Job, manifest record.Ref, provider record.NodeID) (record.Snapshot, bool) {
 	t := &s.states
 	t.mu.Lock()
@@ -130,6 +130,8 @@ func (s *Service) KeepState(j Job, manifest record.Ref, provider record.NodeID) 
 	return k.snapshot, true
 }
 
+// replaceStateLocked holds a service's new snapshot in place of the previous one, and moves the charge on the tenant's
+// quota to it. All that the lease has uploaded is marked for deletion as soon as nothing holds it.
 func (s *Service) replaceStateLocked(j Job, k *keptState, manifest record.Ref, m record.Manifest) {
 	blobs, store := m.State.Blobs(), s.holder()
 	release := store.Hold(append(refsOf(blobs), manifest)...)
@@ -215,8 +217,8 @@ func (s *Service) saveFinalState(j Job, snap Snapshot) error {
 	return s.writeSnapshot(j.Ref(), 0, snapshotFile{Lease: snap.Lease, Sealed: sealed})
 }
 
-// HoldEvidence keeps what the check of a service's lease needs until release is called. The manifests are that of the
-// lease, and that of the snapshot from which it began.
+// HoldEvidence protects what the check of a service's lease needs from deletion, until release is called. The argument
+// manifest is the lease's own, and origin is the manifest of the snapshot from which the lease began.
 func (s *Service) HoldEvidence(manifest, origin record.Ref) (release func()) {
 	refs := []record.Ref{manifest, origin}
 	if m, err := s.readManifest(manifest); err == nil {

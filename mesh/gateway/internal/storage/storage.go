@@ -3,6 +3,15 @@
 //
 // A Service is safe for concurrent use. Each of its tables has its own lock, and it calls Jobs and Providers without
 // holding one, so a caller may hold a job's lock.
+//
+// # Terms
+//
+//   - A job claims the blobs that it uses. A blob is erased with a job only if no other job claims it.
+//   - A pin keeps a blob until a given time, and survives a restart. A hold keeps it until released, in memory only.
+//   - A manifest lists the outputs and the snapshot of a lease.
+//   - A durable service is a job that ends each lease at a snapshot, which is then called its state.
+//   - Saved work is the receipt that a provider signs with a snapshot, to be settled if the provider is lost.
+//   - The hub is Hugging Face, or a mirror of it.
 package storage
 
 import (

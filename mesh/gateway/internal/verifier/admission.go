@@ -15,8 +15,8 @@ func (v *Service) isOnProbation(provider record.NodeID) bool {
 	return v.passedLocked(provider) < record.ProbationChecks
 }
 
-// passedLocked returns the checks that a provider has passed since its last wrong result. A team has no probation, so
-// all of a device's tasks are checked only after it has given a wrong result.
+// passedLocked returns how many checks a provider has passed since its last wrong result. In a team, a provider starts
+// as if it had finished probation, so it is put on probation only by a wrong result.
 func (v *Service) passedLocked(provider record.NodeID) uint32 {
 	passed, known := v.passed[provider]
 	if !known && v.env.IsTeam() {

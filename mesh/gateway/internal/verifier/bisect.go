@@ -85,7 +85,8 @@ func (v *Service) bisect(ctx context.Context, c *checkCase) {
 func (v *Service) seekProof(ctx context.Context, c *checkCase) proof {
 	first := c.opinions[0]
 	var opening record.Blob
-	// A probe runs the task from its beginning, although the checker may have run only parts.
+	// Each probe of the bisection runs the task from its beginning. The checker may have run only parts, so the
+	// provider's reported run time is also used to estimate how long a probe takes.
 	took := max(first.took, min(c.Receipt.Value.Phases.Run.Duration(), time.Hour))
 	ask := v.prober(c, first.Key, first.Devices, took)
 	reference := func(ctx context.Context, p trace.Probe) (wire.Recomputed, error) {

@@ -51,7 +51,8 @@ func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 		return
 	}
 	if c.verdict.Result == record.CheckSkipped && v.buildsOnRefutedWork(ctx, c) {
-		// The result is lost either way, but the lease's own work still decides who pays for it.
+		// The task's result is invalid in any case, because it builds on refuted work. This lease's own work is still
+		// checked, because that decides whether its provider is paid.
 		c = v.newCheckCase(p)
 		c.onlyOwnWork = true
 		if !v.examineUntilDecided(ctx, c) {
@@ -134,7 +135,7 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 		return err
 	}
 	if c.collectsFirst() {
-		_ = v.collect(ctx, c) // The steps below consult its result.
+		_ = v.collect(ctx, c) // The steps below read the outcome from c.errCollect.
 	}
 	for ctx.Err() == nil {
 		if errors.Is(c.errCollect, errWrongState) {

@@ -47,20 +47,21 @@ func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
 			}
 		}
 		v.noteIncapable(c, checker, r.err)
-		if !c.needsChecker || ctx.Err() != nil { // The gateway's CPU comes before a second try.
+		if !c.needsChecker || ctx.Err() != nil { // Try the gateway's CPU before another checker.
 			break
 		}
 	}
 	return opinion{}
 }
 
-// isOwnCheck reports whether the gateway prefers its CPU to a checker. A tolerant trace holds the results, so a checker
-// could confirm it without doing the work.
+// isOwnCheck reports whether the gateway prefers its own CPU to a hired checker. It does so for tolerant traces, which
+// contain the results themselves, so that a hired checker could confirm them without doing the work.
 func (c *checkCase) isOwnCheck() bool {
 	return c.tolerant && (!c.large || c.Job.Value.Check == record.CheckAll)
 }
 
-// noteIncapable keeps a checker that has failed from being asked in every round, unless it was only busy or away.
+// noteIncapable records that a checker has failed a case, so that it is not asked again in every round. A checker that
+// was only busy or unreachable is not recorded.
 func (v *Service) noteIncapable(c *checkCase, checker fleet.Checker, why error) {
 	v.env.Log.Debug("checker", "node", checker.Key.ID().Short(), "err", why)
 	if !wire.Is(why, wire.Unavailable) {
@@ -113,8 +114,9 @@ func (v *Service) preferenceOf(c *checkCase, x fleet.Checker) preference {
 	return withinRate
 }
 
-// hireCheckers returns the free devices that are worth asking, the preferred first and otherwise in random order. What
-// the gateway has failed to recompute goes to any of them, whatever the bill, the rate and the funds.
+// hireCheckers returns the free checkers that are worth asking about a case, in order of preference and otherwise at
+// random. If the gateway has failed to recompute the task itself, every checker qualifies, however small the task's
+// bill, however high the checker's rate, and whether or not there are funds for checks.
 func (v *Service) hireCheckers(ctx context.Context, c *checkCase) (list []fleet.Checker) {
 	worst := withinRate
 	switch {

@@ -98,7 +98,8 @@ func (v *Service) Resumes(job record.Signed[record.Job], lease record.Ref, origi
 	}
 }
 
-// needsDossier reports whether a check may yet use a lease's dossier. That of any rank may replay a pool's lost lease.
+// needsDossier reports whether a check may still use a lease's dossier. In a pool, the check of any rank may have to
+// replay a lost lease, so the dossiers stay for as long as the job's data.
 func (v *Service) needsDossier(job, lease record.Ref) bool {
 	if v.jobs.IsRunning(job, lease) {
 		return true

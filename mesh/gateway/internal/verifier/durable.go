@@ -62,7 +62,8 @@ func (v *Service) fetchServiceData(ctx context.Context, c *checkCase, m record.M
 	return nil
 }
 
-// hasUntracedCall is isUntraced for a durable service.
+// hasUntracedCall reports whether the tenant has reported a signed reply from a durable service's lease that is missing
+// from the lease's trace. It is the counterpart of isUntraced.
 func (v *Service) hasUntracedCall(t Task, m record.Manifest) (_ bool, err error) {
 	l := check.ServiceLease{Job: t.Job, Lease: t.Lease, Manifest: m}
 	if t.Origin != (record.Ref{}) {
@@ -83,8 +84,9 @@ func (v *Service) hasUntracedCall(t Task, m record.Manifest) (_ bool, err error)
 	return !traced && err == nil, err
 }
 
-// pendingChecks returns how many of a provider's leases of a job await their verdict. These count towards its
-// probation, or a slow check would have every snapshot of a service kept.
+// pendingChecks returns how many of a provider's leases of a job await their verdict. Draw counts these as passed for a
+// durable service. Otherwise, while one slow check kept the provider on probation, every new lease would be drawn, and
+// each of their snapshots would have to be stored.
 func (v *Service) pendingChecks(job record.Ref, provider record.NodeID) (n uint32) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -26,7 +26,8 @@ var (
 	errWrongState  = errors.New(check.WhyWrongState)
 )
 
-// collectsFirst reports whether a verdict is likely to take long, so that the provider should not have to wait for it.
+// collectsFirst reports whether to collect the evidence before recomputing anything. That is done if the verdict is
+// likely to take long, so that the provider need not stay online until then.
 func (c *checkCase) collectsFirst() bool {
 	r := c.Receipt.Value
 	needsNoStates := !c.committed && r.Usage.Work >= delegatedWork
@@ -34,7 +35,8 @@ func (c *checkCase) collectsFirst() bool {
 	return c.Job.Value.IsDurable() || c.large || c.isLong || needsNoStates || r.Phases.Run.Duration() > briefCheck
 }
 
-// collect completes a case's delivery and sets its parts. It makes at most one attempt in each round.
+// collect fetches the evidence that a case still lacks from its provider, records the delivery, and sets c.parts to the
+// parts that can now be recomputed. It makes at most one attempt in each round.
 func (v *Service) collect(ctx context.Context, c *checkCase) error {
 	if c.due == 0 || c.collected {
 		return c.errCollect
@@ -42,7 +44,8 @@ func (v *Service) collect(ctx context.Context, c *checkCase) error {
 	c.collected = true
 	c.parts, c.errCollect = nil, nil
 	var drawn []check.Interval
-	// An objection does not waive the states, or a provider that withholds them would be paid for the tie.
+	// The states are unnecessary only if a checker has confirmed the whole task. They are still required after a
+	// checker's objection. Otherwise a provider could withhold them, leave its word against the checker's, and be paid.
 	isConfirmed := slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.confirms && o.parts == 0 })
 	if c.committed && !isConfirmed {
 		drawn, c.errCollect = v.drawIntervals(c)
@@ -50,8 +53,9 @@ func (v *Service) collect(ctx context.Context, c *checkCase) error {
 	if c.errCollect == nil {
 		c.errCollect = v.deliver(ctx, c, drawn)
 	}
-	// Without its origin, an honest provider starts from the beginning, and misses its commitments if an earlier lease
-	// was wrong. The task is therefore checked whole.
+	// If the gateway lacks the snapshot from which the lease resumed, the provider must reproduce its states from the
+	// task's beginning. An honest provider then arrives at other states if an earlier lease was wrong. The mismatch
+	// proves nothing, so the task is checked whole.
 	if errors.Is(c.errCollect, errWrongState) && c.resumed && !v.holdsOrigin(c) {
 		drawn = nil
 		c.errCollect = v.deliver(ctx, c, drawn)
@@ -115,13 +119,13 @@ func (v *Service) isDelivered(lease record.Ref) bool {
 	return v.delivered[lease]
 }
 
-// collectState fetches and keeps a committed state. Every failure counts as undelivered, apart from a lack of room
-// here.
+// collectState fetches and stores a state to which the trace commits. Every failure counts against the provider as
+// undelivered, except a lack of disk space on the gateway.
 func (v *Service) collectState(ctx context.Context, c *checkCase, at trace.Commitment) error {
 	if c.lacksRoom {
 		return blob.ErrFull
 	}
-	// A provider that stalls the request must not go on getting work either.
+	// A provider that stalls this request is marked as owing evidence, like one that fails it, and gets no new work.
 	slow := time.AfterFunc(env.TransferAllowance, func() { v.providers.SetOwing(c.entry.Provider, c.entry.Lease, true) })
 	defer slow.Stop()
 	state, err := v.requestState(ctx, c, at)
@@ -167,7 +171,8 @@ func (v *Service) requestState(ctx context.Context, c *checkCase, at trace.Commi
 	return got.State, v.data.FetchEvidence(ctx, c.Job, bid.By(), got.State)
 }
 
-// holdsOrigin reports whether the gateway has the snapshot from which a lease has resumed. A standby has none.
+// holdsOrigin reports whether the gateway has the snapshot from which a lease has resumed. A gateway that has taken the
+// job over as a standby does not.
 func (v *Service) holdsOrigin(c *checkCase) bool {
 	origin := c.division.origin
 	return origin.Size > 0 && v.data.Has([]record.Blob{origin})
@@ -182,8 +187,9 @@ func (v *Service) heldState(c *checkCase, x check.Interval) (record.Blob, bool) 
 	return state, known && v.data.Has([]record.Blob{state})
 }
 
-// heldParts returns the parts for the drawn intervals. Those of a resumed run end with all that came before the lease's
-// first commitment. The result is nil if a state is not here, and the task is then checked whole.
+// heldParts returns a part to recompute for each drawn interval. For a resumed lease, it appends a part for everything
+// before the lease's first commitment, which covers the earlier leases. It returns nil if the gateway lacks the
+// starting state of a part, and the task is then checked whole.
 func (v *Service) heldParts(c *checkCase, drawn []check.Interval) (parts []check.Part) {
 	if c.resumed && len(drawn) > 0 {
 		drawn = append(slices.DeleteFunc(drawn, check.Interval.IsFirst), c.division.firstInterval())

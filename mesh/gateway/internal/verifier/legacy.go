@@ -14,16 +14,16 @@ import (
 // This file and legacy_intervals.go hold the rules for leases that were settled below record.LevelDelivery. Their pay
 // is not held for long, so a check has one attempt, fetches evidence as it goes, and is skipped if it cannot decide.
 
-// These constants limit the time of a check of segments, requests or samples. As with whole tasks, only one at a time
-// may be long. That one can repeat the minute between two snapshots of a device that is 100 times as fast as the
-// gateway's CPU.
+// These constants limit the time for checking a task in segments, requests or samples. Only one such check at a time
+// may use the long limit. That limit suffices to repeat one minute, the time between two snapshots, of a device that is
+// 100 times as fast as the gateway's CPU.
 const (
 	longPartialCheck  = 2 * time.Hour
 	briefPartialCheck = 5 * time.Minute
 )
 
-// recomputeLegacy follows a brief run that has not reached a verdict. It examines parts, or gives the whole task an
-// hour.
+// recomputeLegacy continues a check whose first, short run on the gateway's CPU has not reached a verdict. It
+// recomputes parts of the task if it can, and otherwise gives the whole task an hour.
 func (v *Service) recomputeLegacy(ctx context.Context, c *checkCase, own *recomputation) *recomputation {
 	isOneInterval := c.division.mustCommit && !c.committed && own.timedOut && (!c.resumed || c.origin.Blob.Size > 0)
 	if isOneInterval {
@@ -35,7 +35,7 @@ func (v *Service) recomputeLegacy(ctx context.Context, c *checkCase, own *recomp
 			return own
 		}
 	}
-	// Another kind of part could neither confirm nor overrule a checker.
+	// If a checker has answered, parts of another kind could neither confirm nor overrule its answer.
 	if !c.opinions[0].answered() {
 		parts := v.checkLegacyParts(ctx, c)
 		if parts.err == nil {
@@ -66,8 +66,8 @@ func (v *Service) checkLegacyParts(ctx context.Context, c *checkCase) *recomputa
 	}
 }
 
-// unexamined returns the verdict of a check that could not load its task. A provider that has settled the lease by
-// itself must show the evidence, which no gateway has seen, or else refund the tenant.
+// unexamined returns the verdict for a task whose data could not be loaded. If the provider has settled the lease
+// without a gateway, no gateway has seen the evidence, so the provider must supply it or refund the tenant.
 func (v *Service) unexamined(ctx context.Context, t Task, why error) check.Verdict {
 	skipped := check.Verdict{Result: record.CheckSkipped, Why: why.Error(), Cause: check.NoData}
 	if !t.Redeemed || v.data.IsErased(t.Job.Ref()) {

@@ -16,7 +16,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// errNoEvidence means that the provider has not supplied what it could have.
+// errNoEvidence means that the provider has not supplied a state, although it was able to.
 var errNoEvidence = errors.New("the provider has not supplied the state that it committed to")
 
 // checkIntervals examines a random draw of a case's intervals, and also the one at which a checker has objected.
@@ -79,7 +79,7 @@ func (v *Service) awaitState(ctx context.Context, c *checkCase, x check.Interval
 	deadline := time.Now().Add(wire.EvidencePeriod)
 	for pause := time.Second; ; pause = min(2*pause, wire.EvidenceRetry) {
 		state, err := v.fetchState(ctx, c, x)
-		if err != nil && c.messages != nil && !c.messages.IsComplete() { // The provider cannot do without them.
+		if err != nil && c.messages != nil && !c.messages.IsComplete() { // The provider needs all the pool's messages.
 			return state, fmt.Errorf("%w: %w", check.ErrTooLarge, relaylog.ErrIncomplete)
 		}
 		if err == nil || errors.Is(err, errNoEvidence) || errors.Is(err, check.ErrTooLarge) {

@@ -17,7 +17,7 @@ import (
 
 // load reads the task's inputs and the provider's claim. It decides a case that needs no recomputation.
 func (v *Service) load(ctx context.Context, c *checkCase) error {
-	if c.messages != nil && !c.messages.IsComplete() { // Not even the provider can reproduce a state without them.
+	if c.messages != nil && !c.messages.IsComplete() { // Without all messages, nobody can reproduce a state.
 		c.verdict = uncheckable(relaylog.ErrIncomplete.Error())
 		return nil
 	}
@@ -74,8 +74,9 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 	return err
 }
 
-// skipRefutedWork limits a check to the lease's own work, if that has led to no result and the work before it is known
-// to be wrong. Repeating that work could only refute it again, and says nothing about this lease's bill.
+// skipRefutedWork makes the check of an unfinished, resumed lease start at the lease's origin, if the work before that
+// snapshot is already known to be wrong. Repeating the earlier work would only refute it again, and would say nothing
+// about whether this lease's bill is right.
 func (v *Service) skipRefutedWork(c *checkCase) {
 	isDiscarded := c.HasRefutedOrigin && c.Receipt.Value.Interim() && !c.run.Body.Service && !c.run.Body.Pool
 	if (isDiscarded || c.onlyOwnWork) && !c.isLegacy && c.division.mustCommit && !c.tolerant && v.holdsOrigin(c) {

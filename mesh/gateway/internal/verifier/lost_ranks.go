@@ -9,8 +9,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// checkLostRanks returns the verdict on the result of a pool's rank, given that its own work is accepted. The result
-// also holds what lost leases have sent, for which there may be neither a trace nor a bill.
+// checkLostRanks returns the final verdict on a pool's rank, given the verdict own that accepts the rank's own work.
+// The rank may have used messages from a lease that was later lost, and that may have left neither a trace nor a bill
+// to check. Each lost lease is therefore replayed, and a wrong message from one rejects this rank's result too.
 func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Verdict) check.Verdict {
 	if c.Receipt.Value.Interim() {
 		return own
@@ -34,8 +35,9 @@ func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Ve
 	return own
 }
 
-// lostLeases returns the leases of a pool that ended before their task did, or that claim no work. The other ranks have
-// used their messages, which no check of their own covers. It fails while a lease is running, which may yet be lost.
+// lostLeases returns the leases of a pool that ended before their task did, or that claim no work. Other ranks may have
+// used the messages of these leases, but no check of the leases themselves verifies those messages. lostLeases fails
+// while any lease is still running, because that lease may yet be lost.
 func (v *Service) lostLeases(ctx context.Context, job record.Ref) (map[record.Ref]record.Lease, error) {
 	lost, running := map[record.Ref]record.Lease{}, 0
 	for e, err := range v.env.Ledger.Query(ctx, wire.QueryRequest{Job: job}) {
@@ -58,7 +60,8 @@ func (v *Service) lostLeases(ctx context.Context, job record.Ref) (map[record.Re
 	return lost, nil
 }
 
-// replayOnce returns the verdict on a lost lease's messages, which the checks of all ranks share.
+// replayOnce returns the verdict on the messages that a lost lease has sent. The verdict is cached, because the checks
+// of all the pool's ranks need it.
 func (v *Service) replayOnce(ctx context.Context, c *checkCase, ref record.Ref, lease record.Lease) check.Verdict {
 	p := c.messages
 	v.mu.Lock()
@@ -82,7 +85,8 @@ func (v *Service) replayOnce(ctx context.Context, c *checkCase, ref record.Ref, 
 	return r.verdict
 }
 
-// replayRank sends a lost lease's messages to a new run, on a checker or else on the gateway's CPU.
+// replayRank runs a lost lease's task again with the messages that the lease received, to verify those that it sent. It
+// uses a hired checker, or else the gateway's CPU.
 func (v *Service) replayRank(
 	ctx context.Context, c *checkCase, lease record.Lease, origin record.Blob, relayed []check.Relayed,
 ) *recomputation {

@@ -14,8 +14,8 @@ import (
 // A provider's states only make a check shorter, because the gateway holds all that a run of the whole task needs. This
 // file lets a check go on without them.
 
-// statesExpectedBy returns until when a check prefers its provider's states to repeating the whole task. They are worth
-// waiting for as long as that would take, but the duration is the provider's word.
+// statesExpectedBy returns the time until which a check waits for its provider's states instead of repeating the whole
+// task. Waiting is worthwhile for as long as the task ran. That duration is only the provider's word, so it is capped.
 func (c *checkCase) statesExpectedBy() record.Millis {
 	return c.Settled + min(c.Receipt.Value.Phases.Run, record.Span(time.Hour))
 }
@@ -28,8 +28,9 @@ func (c *checkCase) awaitsStates(now record.Millis) bool {
 	return c.lacksStates() && now < c.statesExpectedBy()
 }
 
-// collectDuring returns an executor that goes on asking for missing states while it runs, so that a provider which has
-// returned need not wait for a long run. With the flag, the run is given up once they are here.
+// collectDuring wraps an executor so that it keeps asking the provider for missing states while it runs. A provider
+// that comes back online can then deliver without waiting for a long run to end. If yields is set, the run is cancelled
+// once the states have arrived.
 func (v *Service) collectDuring(c *checkCase, run executor, yields bool) executor {
 	return func(ctx context.Context, task wire.Recomputation) (got wire.Recomputed, err error) {
 		if !c.lacksStates() {

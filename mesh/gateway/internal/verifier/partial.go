@@ -77,7 +77,8 @@ func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputatio
 	return own
 }
 
-// recomputeAtLength examines a case's parts, or else its whole task. The caller holds the long slot.
+// recomputeAtLength recomputes a case's parts on the gateway's CPU, or else its whole task, with a long time limit.
+// Only one such run may be active at a time, so the caller must hold the slot from awaitLongSlot.
 func (v *Service) recomputeAtLength(ctx context.Context, c *checkCase) *recomputation {
 	partsTimedOut := false
 	switch {
@@ -87,7 +88,7 @@ func (v *Service) recomputeAtLength(ctx context.Context, c *checkCase) *recomput
 			return own
 		}
 		partsTimedOut = own.timedOut
-	// Another kind of part could neither confirm nor overrule a checker.
+	// If a checker has answered, parts of another kind could neither confirm nor overrule its answer.
 	case !c.opinions[0].answered() && !c.division.mustCommit:
 		own := v.checkParts(ctx, c, check.IntervalLimit)
 		if own.err == nil {

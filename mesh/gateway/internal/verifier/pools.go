@@ -24,7 +24,7 @@ const poolRetention = 3 * env.Day
 const (
 	// poolsDir holds a savedPool for each job whose messages are kept.
 	poolsDir = "pools"
-	// journalsDir holds the relaylog.Journal of each.
+	// journalsDir holds a relaylog.Journal for each of the same jobs.
 	journalsDir = "pool-journals"
 )
 
@@ -42,7 +42,7 @@ type relayedPool struct {
 type savedPool struct {
 	Index  relaylog.Index `cbor:"1,keyasint"`
 	Leases []record.Ref   `cbor:"2,keyasint"`
-	// Key is that of the journal. It is zero for a new pool, and for one that an earlier release has saved.
+	// Key is the journal's encryption key. It is zero for a new pool, and for a pool that an earlier release has saved.
 	Key [32]byte `cbor:"3,keyasint,omitzero"`
 }
 
@@ -80,7 +80,7 @@ func (v *Service) loadPools() {
 // A LinkStart says what has happened to a lease before this process relays its messages.
 type LinkStart uint8
 
-// These are the ways in which a link starts.
+// A link is the relay of messages to one lease's task. These constants are the situations in which a link starts.
 const (
 	NewLease  LinkStart = iota
 	Restarted           // only this gateway has supervised the lease
@@ -124,8 +124,8 @@ func (v *Service) RecordPool(
 	return p.Log, func() { v.endLink(p) }
 }
 
-// savePool writes a pool's file. It removes one that it cannot keep current, which could make an honest trace look
-// wrong after a restart. The caller holds savingPools.
+// savePool writes a pool's file. If that fails, it removes the old file, because stale contents could make an honest
+// trace look wrong after a restart. The caller holds savingPools.
 func (v *Service) savePool(job record.Ref, p *relayedPool) {
 	var err error
 	if p.saved.Key != [32]byte{} {

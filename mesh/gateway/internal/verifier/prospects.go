@@ -11,15 +11,16 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A delivered lease's pay waits only while some machine may yet check it. This file finds that none can.
+// Once a provider has delivered its evidence, its pay is withheld only while some machine may still be able to check
+// the lease. This file detects when no such machine is left.
 
 // prospects holds what a case knows about its chances of a verdict.
 type prospects struct {
 	isRetry     bool // this round has repeated the attempts that had failed
-	metObstacle bool // this round has met one that will pass, such as a busy machine
-	// Since exhaustedAt, every machine that could decide the case has tried in vain. It is otherwise zero.
+	metObstacle bool // this round has met a temporary obstacle, such as a busy machine
+	// exhaustedAt is the time since which every machine that could decide the case has tried in vain, or zero.
 	exhaustedAt record.Millis
-	idleSince   map[device]record.Millis // of the checkers that have been idle in each round since
+	idleSince   map[device]record.Millis // when each checker that has stayed idle was first seen idle
 }
 
 // isUncheckable reports whether a delivered case, whose round has ended without a verdict, has no machine to wait for.
@@ -43,15 +44,16 @@ func (v *Service) isUncheckable(c *checkCase) bool {
 
 // hasProspect reports whether a later round may do better than the one that has just ended.
 func (v *Service) hasProspect(c *checkCase, now record.Millis) bool {
-	// The checkers that were known before a restart get as long to return as they would have had without it.
+	// After a restart, checkers may not have advertised again yet. They get as long as an advert would have lasted.
 	mayLackCheckers := c.Created < v.started && now < v.started+market.AdvertRetention
 	lackedStates := c.own != nil && errors.Is(c.own.err, errUndelivered)
 	isHeldUp := c.metObstacle || c.bisectionWaits || lackedStates
 	return v.awaitsChecker(c, now) || isHeldUp || mayLackCheckers || c.isContradicted()
 }
 
-// neededCheckers lists the checkers that have yet to try a case, or to answer a further request. It omits those that
-// have vanished, or a checker could object and then hold back the pay by leaving.
+// neededCheckers lists the checkers that have not tried a case yet, or were unavailable for a follow-up request. It
+// omits checkers that have left the market. Otherwise a checker could object and then leave, to block the provider's
+// pay.
 func (v *Service) neededCheckers(c *checkCase) []fleet.Checker {
 	again := slices.DeleteFunc(v.providers.Checkers(c.Job, c.entry.Provider), func(x fleet.Checker) bool {
 		return !slices.Contains(c.unavailable, deviceOf(x))
@@ -59,8 +61,8 @@ func (v *Service) neededCheckers(c *checkCase) []fleet.Checker {
 	return append(again, v.untriedCheckers(c)...)
 }
 
-// awaitsChecker reports whether a case still needs some checker. One that says it is idle, and still turns away every
-// request, is waited for no longer than one that has vanished.
+// awaitsChecker reports whether a case should still wait for some checker. A checker that advertises itself as idle but
+// refuses every request is waited for no longer than one that has left.
 func (v *Service) awaitsChecker(c *checkCase, now record.Millis) (awaits bool) {
 	idleSince := map[device]record.Millis{}
 	for _, x := range v.neededCheckers(c) {

@@ -15,10 +15,11 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// An executor runs a recomputation, on the gateway's CPU or on a checker. An error says nothing about the claim.
+// An executor runs a recomputation, on the gateway's CPU or on a checker. An error means that the run could not be
+// done, and not that the provider's claim is wrong.
 type executor func(context.Context, wire.Recomputation) (wire.Recomputed, error)
 
-// here returns the executor that gives each recomputation some time on the gateway's CPU.
+// here returns an executor that runs each recomputation on the gateway's CPU, with a time limit.
 func (v *Service) here(c *checkCase, limit time.Duration) executor {
 	return func(ctx context.Context, task wire.Recomputation) (wire.Recomputed, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
@@ -107,7 +108,8 @@ func (v *Service) recompute(ctx context.Context, c *checkCase, limit time.Durati
 
 var errNoOrigin = errors.New("the snapshot from which the lease resumed is not here")
 
-// recomputeFromSnapshot repeats a rejected run without the work of earlier leases.
+// recomputeFromSnapshot finds out whether a resumed lease is itself at fault for a rejected result. It repeats the run
+// from the lease's origin, and so leaves out the work of earlier leases.
 func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *recomputation {
 	origin := c.origin.Blob
 	if origin.Size == 0 || !v.data.Has([]record.Blob{origin}) {
@@ -123,15 +125,15 @@ func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *reco
 		part = c.claim.IntervalPart(c.run.Recomputation, c.division.firstInterval(), origin)
 	}
 	var again *recomputation
-	if c.own.refutes() { // The verdict may be a fine, which no checker's word can justify.
+	if c.own.refutes() { // A fine may follow, and a hired checker's word cannot justify a fine.
 		again = v.runHere(ctx, c, part)
 	} else {
 		again = v.runAnywhere(ctx, c, part, c.entry.Provider)
 	}
 	switch {
-	case again.err != nil && c.due == 0: // The check has no other round.
+	case again.err != nil && c.due == 0: // This check gets no further round.
 		again.err = errNoOrigin
-	case again.refutes() && !partial: // A bisection begins there too.
+	case again.refutes() && !partial: // A bisection must also start from the origin.
 		c.run.Resume, c.calls = origin, again.got.Trace.Calls
 	}
 	return again
@@ -153,8 +155,8 @@ func (v *Service) askProvider(ctx context.Context, c *checkCase) *recomputation 
 	return r
 }
 
-// runAnywhere runs a further part of a case on one of its checkers, on a new one, or else on the gateway's CPU. The
-// part repeats the work of a provider, of which the checker must be independent.
+// runAnywhere runs an additional part of a case on a checker that has already answered, on a new checker, or else on
+// the gateway's CPU. The part repeats some provider's work, and the checker must be independent of that provider.
 func (v *Service) runAnywhere(
 	ctx context.Context, c *checkCase, part check.Part, provider record.NodeID,
 ) *recomputation {

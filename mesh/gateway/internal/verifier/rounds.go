@@ -26,7 +26,7 @@ type retryState struct {
 	retryAt        record.Millis
 	retryPause     record.Millis
 	incapable      []device // checkers that have failed since the last retry
-	failedHere     bool     // so has a run of another lease's work on the gateway's CPU
+	failedHere     bool     // a run of another lease's work has failed on the gateway's CPU since the last retry
 	unavailable    []device // checkers that were busy or away when they were needed again, since the last retry
 	bisectionWaits bool     // a bisection has met a busy or absent provider since the last retry
 	lacksRoom      bool     // a state has not fitted on the gateway's disk since the last retry
@@ -61,7 +61,7 @@ func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 			return true
 		}
 		v.postpone(c, err)
-		// Two cases that try at the same moments could keep taking a checker's only slot between each other's parts.
+		// Jitter keeps two cases from retrying in step, and taking a checker's only slot from each other between parts.
 		jitter := rand.N(pause / 16)
 		if !delay.Sleep(ctx, pause+jitter) || v.isWithdrawn(c) {
 			return false
@@ -134,8 +134,9 @@ func (v *Service) postpone(c *checkCase, why error) {
 	}
 }
 
-// overdueVerdict returns the verdict on a lease whose deadline has passed, given why its last round has not decided it.
-// A provider that has delivered, and that nobody contradicts, is not to blame: no machine has finished the check.
+// overdueVerdict returns the verdict on a lease that is still undecided at its deadline. The error why is the reason
+// that its last round gave. If the provider has delivered its evidence and nobody contradicts it, the provider is not
+// to blame for the unfinished check, which counts as skipped.
 func overdueVerdict(delivered, contradicted bool, why error) check.Verdict {
 	switch {
 	case !delivered && errors.Is(why, errUndelivered):

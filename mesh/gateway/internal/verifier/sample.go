@@ -38,14 +38,15 @@ func (v *Service) sample(r record.Signed[record.Receipt], s stake) (bool, error)
 	return err == nil && verify.Drawn(beacon.Ref(), r.Ref(), s.rate()), err
 }
 
-// Draw decides whether a task that is about to be settled is checked. The settlement reveals the decision. The manifest
-// is the provider's. The flag says that an earlier lease of the task was drawn and has not passed.
+// Draw decides whether a task that is about to be settled will be checked. The provider learns the decision only from
+// the settlement. The manifest m is the provider's list of results. inDoubt says that an earlier lease of the task was
+// drawn and has not passed its check.
 func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt bool) (bool, error) {
 	r, provider := t.Receipt.Value, t.Receipt.By()
 	switch mode := t.Job.Value.Check; {
 	case mode == record.Unchecked || !r.End.Paid() && (!r.Interim() || t.Paid == 0 && !r.SavesState()):
 		return false, nil
-	case r.End == record.Saved && !r.SavesState(): // Only the gateway's clock can bound a wait.
+	case r.End == record.Saved && !r.SavesState(): // The lease only waited, which no recomputation can verify.
 		return false, nil
 	case mode == record.CheckAll:
 	// A node that checked itself would prove nothing.
@@ -72,8 +73,9 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 // claimsNoWork reports whether a receipt says that its task never ran, so that it has nothing to check.
 func claimsNoWork(r record.Receipt) bool { return r.End != record.Exited && r.Usage.Billable() == 0 }
 
-// isAlwaysDrawn reports whether a task cannot be left to the sample. Outputs that are not here yet must not be paid,
-// and the result of a pool's rank holds the work of all the others.
+// isAlwaysDrawn reports whether a task must be checked regardless of the random sample. That holds if its outputs have
+// not reached the gateway, because they must not be paid unseen. It also holds for a pool's rank, whose result includes
+// the work of all other ranks.
 func (v *Service) isAlwaysDrawn(t Task, m record.Manifest) bool {
 	return t.Job.Value.HasDigests() || !v.runner.Blobs.Has(t.Receipt.Value.Outputs) || !v.data.Has(receipt.Outputs(m))
 }

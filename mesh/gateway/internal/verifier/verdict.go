@@ -26,7 +26,7 @@ type facts struct {
 	// The gateway's run from the lease's snapshot shows whether the snapshot or the lease was wrong.
 	fromSnapshot  *recomputation
 	wholeSnapshot bool // a single lease did all the work in that snapshot
-	// The provider's second run decides between its word and that of its only checker.
+	// repeated is the provider's own second run, which breaks the tie between its claim and a single checker.
 	repeated *recomputation
 }
 
@@ -197,9 +197,9 @@ func (f facts) outvoted() decision {
 	return f.attribute(verdict(record.CheckSuspect, "two checkers contradict the provider"), f.opinions[0].spansLeases)
 }
 
-// byProof decides an exact task that the first checker contradicts. A wrong kernel call leads to a fine. Without one, a
-// second checker decides whether the tenant is refunded, or else the gateway's CPU, or else the provider's own second
-// run. One checker's word alone refunds nothing.
+// byProof decides a bit-exact task that the first checker contradicts. If bisection has proved a kernel call wrong, the
+// provider is fined. Without such a proof, a second checker decides whether the tenant is refunded, or else the
+// gateway's CPU, or else the provider's own second run. One checker's word alone refunds nothing.
 func (f facts) byProof() decision {
 	first := f.opinions[0]
 	switch {

@@ -11,13 +11,21 @@
 //
 // # Terms
 //
+//   - A lease is the contract for one attempt at a task. Its claim is the result and the bill that the provider signed.
 //   - A lease is drawn if it has been selected for a check. Its pay is then withheld until the verdict.
+//   - A trace is a run's record of hashes. It commits to the task's state, a snapshot, at the end of each interval.
+//   - A part is a piece of a task that can be recomputed by itself, such as one interval from the state at its start.
+//   - A trace is tolerant if its device is not bit-exact, so that results are compared within a tolerance.
+//   - A resumed lease continues from an earlier lease's snapshot, which is called its origin.
 //   - The evidence is what a provider must deliver for a drawn lease, such as its trace and its snapshots.
 //   - A dossier lists those blobs of a check to which the receipt does not lead, so that a restart finds them again.
 //   - A checker is the machine that recomputes a task. It is the gateway itself, or a provider that the gateway hires.
 //   - An opinion is one checker's answer, and a round is one attempt to gather enough of them for a verdict.
-//   - A lapse is a result for which a provider has not supplied the evidence.
-//   - A rank is one task of a pool. A lost rank's messages may have reached the others before its work was checked.
+//   - A lapse is a result for which a provider has not supplied the evidence. A lease is delivered once it has.
+//   - A provider is on probation, with all its tasks checked, until it has passed a number of checks.
+//   - A durable service keeps its state in snapshots, each of which ends one of its leases.
+//   - A team is a mesh of invited members, without payment.
+//   - A pool is a job whose tasks, its ranks, send each other messages. A rank is lost if its lease ends early.
 package verifier
 
 import (
@@ -59,7 +67,7 @@ type Task struct {
 
 // Jobs is what the service needs from the job supervisor.
 type Jobs interface {
-	// IsOpen reports whether a job has yet to end, and IsRunning whether one of its leases has.
+	// IsOpen reports whether a job has not ended yet. IsRunning reports the same for one of the job's leases.
 	IsOpen(job record.Ref) bool
 	IsRunning(job, lease record.Ref) bool
 	// Terms returns a job's terms.
@@ -237,7 +245,8 @@ func (v *Service) applyCheck(e follower.Entry) {
 	delete(v.delivered, c.Lease)
 	delete(v.settledHere, c.Lease)
 	switch {
-	// A delivered task that nobody could check counts too, or probation would never end on a mesh without a checker.
+	// A delivered task that nobody could check also counts as passed. Otherwise, probation would never end on a mesh
+	// that has no suitable checker.
 	case !c.Recheck && (c.Result.Accepts() || c.Result == record.CheckSkipped && wasDelivered):
 		v.passed[c.Provider] = v.passedLocked(c.Provider) + 1
 	case c.Result == record.CheckUnproven && c.Recheck: // A crash says nothing about the provider's other results.
