@@ -58,7 +58,7 @@ func (p *Provider) Duties() wire.DutiesReply {
 }
 
 // maintenance returns the kind of duty that the device's maintain goroutine is running, or "". That goroutine sets
-// interrupt for all of its work, so that the owner can end it.
+// d.interrupt for all its work, so that the owner can cancel it. Work of no other kind is therefore a self-test.
 func (d *device) maintenance() string {
 	switch {
 	case d.bench.running:

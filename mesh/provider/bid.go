@@ -115,7 +115,8 @@ const (
 	forSale   accessKind = iota
 	forOwner             // The tenant owns the node and uses it free of charge.
 	forBooker            // The tenant has an active reservation and pays nothing extra.
-	// With forDelivery the node reproduces a state that it owes. The policy and the limits have admitted that task before.
+	// forDelivery is the access with which the node reproduces a state for a check of its own task. The policy and the
+	// limits are not applied again, because they have already admitted that task.
 	forDelivery
 )
 
@@ -297,7 +298,8 @@ func (p *Provider) termsLocked(
 	return windows[0], ask, true
 }
 
-// isDrainingLocked reports whether a device is finishing its work at its owner's wish, which includes the deliveries.
+// isDrainingLocked reports whether the owner has asked the device to finish its work and stop. That work includes the
+// deliveries that it still owes.
 func (p *Provider) isDrainingLocked(d *device, now record.Millis) bool {
 	return d.state.State == policy.Draining && p.owner.command == policy.Drain && d.health.reason() == "" &&
 		d.policy.OpenAt(now) && p.bookingLocked(d, now) == nil

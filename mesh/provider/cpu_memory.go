@@ -118,8 +118,9 @@ func (p *Provider) preemptOverTotal(d *device, allocated map[workerKey]uint64) (
 	return true
 }
 
-// memoryUsersLocked returns the workers that hold memory for tasks, in the order in which they are preempted. Those
-// that exceed the stated needs of their jobs come first, and among equals the newest, which loses the least work.
+// memoryUsersLocked returns the workers that hold memory for tasks, in the order in which they are preempted. Workers
+// that use more than their jobs have declared come first. Among equals, the newest comes first, because it loses the
+// least work.
 func (p *Provider) memoryUsersLocked(d *device, allocated map[workerKey]uint64) []memoryUser {
 	users := map[workerKey]memoryUser{}
 	for a := range p.slots.active {
@@ -145,8 +146,9 @@ func (p *Provider) memoryUsersLocked(d *device, allocated map[workerKey]uint64) 
 	})
 }
 
-// preemptWorkerLocked ends a worker's tasks as the owner's return would. Their jobs get no further bid until the memory
-// that they have reached is free, so that they wait instead of using up their retries.
+// preemptWorkerLocked preempts a worker's tasks, in the same way as when the owner reclaims the machine. It remembers
+// how much memory they had reached, and the node does not bid for their jobs again until that much is free. The jobs
+// then wait instead of using up their retries.
 func (p *Provider) preemptWorkerLocked(d *device, u memoryUser) {
 	why := fmt.Errorf("%w: its tasks together exceed the %s of memory that it offers (limits.memory)",
 		lease.ErrReclaimed, humanize.Size(d.sharedMemory))

@@ -163,7 +163,7 @@ func (p *Provider) maintain(ctx context.Context, d *device, ready func()) {
 		p.warnOfFloor(d)
 		ready()
 		p.selfTestIfDue(ctx, d)
-		if len(d.wake) == 0 { // A new benchmark comes first, because it needs the device before a job takes it.
+		if len(d.wake) == 0 { // A pending benchmark goes first, before a job can take the device.
 			p.testCompilerIfDue(ctx, d)
 		}
 		p.mu.Lock()

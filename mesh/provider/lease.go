@@ -21,7 +21,7 @@ type leaseSlot struct {
 	starvedBefore time.Duration // the total of the provider's starvation when the lease began
 }
 
-// A runFunc takes a lease to the event with its receipt.
+// A runFunc runs a lease, and returns the final event, which carries the receipt.
 type runFunc = func(context.Context, *lease.Lease) (wire.LeaseEvent, error)
 
 // The start method handles the Start RPC. It runs a new lease, or attaches to a lease that is running or has ended.

@@ -92,7 +92,8 @@ func (p *Provider) sizeOf(d *device) cpuSize {
 	return cpuSize{p.policy.Limits.Threads, d.sharedMemory}
 }
 
-// reopenIfResized has a CPU described again when its size has changed, and benchmarked again if its threads have.
+// reopenIfResized reopens a CPU device after the owner's limits on its threads or memory have changed, so that its
+// advert shows the new size. If the threads have changed, it also discards the benchmark.
 func (p *Provider) reopenIfResized(ctx context.Context, d *device) {
 	if d.info.Backend != "cpu" || d.info.Simulated || d.bench.size == p.sizeOf(d) {
 		return

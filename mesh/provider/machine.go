@@ -9,8 +9,8 @@ import (
 type Machine interface {
 	// Memory returns the RAM now. The zero value means unknown. It must be safe for concurrent use.
 	Memory() policy.HostMemory
-	// CPU describes what the given processes have had of the CPU since the previous call. It is called about once a
-	// second, and never concurrently.
+	// CPU reports how much CPU time the given processes have had, and have waited for, since the previous call. It is
+	// called about once a second, and never concurrently.
 	CPU(pids []int) CPUUse
 }
 

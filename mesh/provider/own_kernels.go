@@ -10,8 +10,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A node offers the kernels that modules bring if all of its devices can run them, because features describe a whole
-// node. The policy then decides whether it offers them to other accounts than its owner.
+// A node advertises support for own kernels, which modules bring, only if all its devices can run them, because
+// features describe the whole node. The policy then decides whether accounts other than the owner may use them.
 
 // A compilerTest is the result of the self-test of a device's compiler of own kernels.
 type compilerTest struct {

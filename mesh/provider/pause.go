@@ -10,7 +10,7 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// restorePause pauses a new provider if its owner has paused an earlier one.
+// restorePause starts the provider paused if the owner had paused it before the last restart.
 func (p *Provider) restorePause() {
 	info, err := os.Stat(p.cfg.PauseFile)
 	if err != nil {
@@ -21,8 +21,8 @@ func (p *Provider) restorePause() {
 		"since", info.ModTime().Format(time.DateTime))
 }
 
-// setCommand applies the owner's command, and then records it for the next start. The command holds even if that
-// fails. A drain leaves the record as it is, because every orderly shutdown drains.
+// setCommand applies the owner's pause, drain or resume, and then records it in Config.PauseFile for the next start.
+// The command takes effect even if recording fails. A drain is not recorded, because every orderly shutdown drains.
 func (p *Provider) setCommand(command policy.OwnerCommand) error {
 	p.commandMu.Lock()
 	defer p.commandMu.Unlock()

@@ -3,6 +3,15 @@
 //
 // Package mesh/policy decides what is for sale, when and at what price. The provider's own process never compiles a
 // module or opens a device; it gets device information from a worker. A Provider is safe for concurrent use.
+//
+// # Terms
+//
+//   - The owner is the person whose machine this is, and who may take it back at any time.
+//   - A slot is the capacity for one running task on a device.
+//   - A check recomputes a task to verify it. A delivery reproduces and uploads a state that such a check needs.
+//   - A challenge, or device test, is a gateway's test of a device's speed or memory.
+//   - A fast kernel is a tuned implementation of a built-in operation. An own kernel is one that a module brings.
+//   - A team is a mesh of invited members, in which nothing costs anything.
 package provider
 
 import (
@@ -79,7 +88,8 @@ type Config struct {
 	// sells half of its memory, unless the policy has a limit, and gives that back when the owner runs short. If it is
 	// nil, the provider has the computer to itself.
 	Machine Machine
-	// MemoryPerTenant says that the owner has set the Pool's CPUMemory. Only a limit of the policy then bounds the total.
+	// MemoryPerTenant says that the owner has set the Pool's CPUMemory, which gives each tenant an amount of its own.
+	// The total over all tenants is then bounded only if the policy has a memory limit.
 	MemoryPerTenant bool
 	// SharedNode says that other roles use the node's connections, so the provider must not close idle ones.
 	SharedNode bool

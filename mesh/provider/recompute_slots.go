@@ -47,8 +47,9 @@ func (p *Provider) holdForRecompute(
 	return ctx, recompute.Slot{Worker: d.name, Devices: d.devices, VRAM: d.vram, Release: release}, nil
 }
 
-// admitCheck returns a lasting refusal if the owner's policy rejects a job, so that no pay waits for this node. Outside
-// its hours the node is only away.
+// admitCheck returns a permanent refusal if the owner's policy rejects the job to be checked, so that the gateway does
+// not withhold another provider's pay while it waits for this node. It returns nil while the node is not for sale,
+// because that is only temporary.
 func (p *Provider) admitCheck(ctx context.Context, job record.Signed[record.Job]) error {
 	if !p.isForSale() {
 		return nil
@@ -70,11 +71,11 @@ func (p *Provider) checkMemoryLocked(job record.Job, a *allotment) uint64 {
 	return max(spare, a.vram)
 }
 
-// evidencePriority is how long the node bids for nothing after it had no room to reproduce a state, in ms. The gateway
-// asks again within that time, so a node that always finds work still gets to supply its evidence.
+// evidencePriority is how long the node stops bidding after it had no free slot to reproduce a state for a check, in
+// ms. The gateway asks again within that time, so even a node that always finds work gets to supply its evidence.
 const evidencePriority = record.Millis(2 * wire.EvidenceRetry / time.Millisecond)
 
-// errEvidenceFirst refuses a request for bids.
+// errEvidenceFirst returns the refusal to bid while the node keeps a slot free for evidence that it owes.
 func errEvidenceFirst() error {
 	return wire.Refuse(wire.Unavailable, "bid: the node keeps its next free slot for the check of an earlier task")
 }
@@ -89,7 +90,7 @@ func (p *Provider) noteEvidenceSlot(refusal error) {
 	}
 }
 
-// awaitsEvidenceSlot reports whether a gateway is waiting for a state, and the node for room to reproduce it.
+// awaitsEvidenceSlot reports whether a gateway has recently asked for a state that the node had no slot to reproduce.
 func (p *Provider) awaitsEvidenceSlot() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,8 +13,9 @@ import (
 // Workers have the lowest priority, so a busy owner can starve them. This file measures that, so that the policy can
 // give the tasks up, and so that no gateway takes the lost time for a slow device.
 
-// updatePriorityLocked makes tasks yield to the owner, except during a reservation. That promises the device to its
-// tenant, and costs the guarantee if the owner's work gets in the way.
+// updatePriorityLocked runs tasks at low priority, so that they yield to the owner's programs, except during a
+// reservation. A reservation promises the device to its tenant, and the provider loses its guarantee if the owner's
+// work gets in the way.
 func (p *Provider) updatePriorityLocked() {
 	if p.cfg.Pool != nil && p.cfg.Machine != nil {
 		p.cfg.Pool.SetBackground(p.owner.held.booker == record.NodeID{})
@@ -38,9 +39,9 @@ func (p *Provider) watchStarvation(ctx context.Context) {
 	}
 }
 
-// busyTime returns how many of the nanoseconds that a lease's kernels have taken are due to its device. A GPU idles
-// while its worker is starved, so that time is left out. A CPU's time is not, because a gateway should move such a
-// task, and never blames a CPU for it.
+// busyTime converts the nanoseconds that a lease's kernels have taken to the part for which its device is responsible.
+// On a GPU, it leaves out the time in which the owner's programs starved the worker, because the GPU was idle then. On
+// a CPU that time counts, so that the gateway moves the task. A gateway never penalises a CPU for being slow.
 func (p *Provider) busyTime(l *lease.Lease, kernels uint64) uint64 {
 	if l.Signed.Value.Bid.Value.Device.Backend == "cpu" {
 		return kernels

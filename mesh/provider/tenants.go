@@ -7,12 +7,13 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// resolveTenant looks up a key's aliases if a policy lists tenants but not that key.
+// resolveTenant handles a key that a policy's list of allowed tenants lacks. It looks up the key's aliases in the
+// ledger, because the list may name the same account by another ID.
 func (p *Provider) resolveTenant(ctx context.Context, key record.NodeID) {
 	p.aliases.Resolve(ctx, key, p.listsWithout(key))
 }
 
-// listsWithout returns the tenants of the node's and the devices' policies, except for the lists that have the key.
+// listsWithout returns all entries of those lists of allowed tenants, the node's and each device's, that lack the key.
 func (p *Provider) listsWithout(key record.NodeID) (ids []record.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

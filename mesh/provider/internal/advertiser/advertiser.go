@@ -1,4 +1,5 @@
-// Package advertiser keeps a provider's adverts current at its uplinks.
+// Package advertiser keeps a provider's adverts current at its uplinks. An advert is a signed offer of a device, and an
+// uplink is a gateway to which the provider stays connected.
 //
 // One goroutine drives an Advertiser, which starts another for each gateway. Only Soon is safe for concurrent use.
 package advertiser
@@ -187,7 +188,7 @@ func (a *Advertiser) Stop(ctx context.Context) {
 
 // sendAdverts sends the devices' adverts with the newest RPC that the gateway serves.
 func (a *Advertiser) sendAdverts(ctx context.Context, g *gatewayLink, all []record.Advert) (wire.AdvertReply, error) {
-	if err := a.env.TimeFault(); err != nil { // A gateway accepts a small error, and would list a node that cannot trade.
+	if err := a.env.TimeFault(); err != nil { // A gateway would tolerate a clock that is too wrong to trade.
 		return wire.AdvertReply{}, err
 	}
 	signed := make([]record.Signed[record.Advert], len(all))

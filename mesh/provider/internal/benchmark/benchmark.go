@@ -108,6 +108,8 @@ func (s Subject) Load(now record.Millis, own string, shared ...string) (record.S
 	return newest, err
 }
 
+// loadFile reads the benchmark at path. It returns an error unless the benchmark is recent, and describes this node,
+// its hardware and its current kernels.
 func (s Subject) loadFile(now record.Millis, path string) (b record.Signed[record.Bench], err error) {
 	raw, err := read(path)
 	if errors.Is(err, fs.ErrNotExist) {

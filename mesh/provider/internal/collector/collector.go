@@ -2,6 +2,13 @@
 // finds top-ups, and settles the receipt of a cancelled job without the gateway.
 //
 // A Collector is safe for concurrent use, and takes no lock of its own.
+//
+// # Terms
+//
+//   - A lease's reserve is the credits that are set aside for it, and a top-up adds to them.
+//   - A voucher is the gateway's signed payment for the work so far.
+//   - To cut a lease is to end it in the ledger without a receipt.
+//   - To redeem is for the provider to write the settlement itself.
 package collector
 
 import (
@@ -104,8 +111,9 @@ func (c *Collector) dropIfCut(ctx context.Context, l *lease.Lease, ref record.Re
 	return err
 }
 
-// findRenewal moves a run to the lease that the ledger has after a saved one, or else cancels the run. A gateway writes
-// both entries together, but may be lost before it tells the provider.
+// findRenewal handles a run whose lease has ended at a snapshot. It moves the run to the renewal that follows in the
+// ledger, or cancels the run if there is none. A gateway writes both entries together, but may fail before it tells the
+// provider.
 func (c *Collector) findRenewal(ctx context.Context, l *lease.Lease, saved record.Ref) error {
 	q := wire.QueryRequest{Job: l.Job.Ref(), Kind: record.TypeLease, Reverse: true, Limit: 1}
 	entries, err := c.env.Ledger.Entries(ctx, q)
@@ -225,8 +233,9 @@ func (c *Collector) isCancelled(ctx context.Context, l *lease.Lease, until recor
 	})
 }
 
-// hasGatewayHadItsTime is like mayRedeem for a cancellation that the node has found in the ledger. A gateway that is
-// about to reconnect pays for the whole receipt, and the last voucher may cover far less.
+// hasGatewayHadItsTime reports whether the provider may redeem after a cancellation that it has found in the ledger. It
+// first gives the gateway RedeemAfter to reconnect, because the gateway would pay for the whole receipt, whereas the
+// last voucher may cover far less.
 func (c *Collector) hasGatewayHadItsTime(ctx context.Context, l *lease.Lease) bool {
 	now := c.env.Now()
 	seen := l.NoteCancellation(now) // This bounds the wait if the ledger's clock is ahead.

@@ -1,5 +1,6 @@
-// Package draws follows the leases that were drawn for a check. A drawn lease that stays undelivered is fined, so the
-// node keeps what a delivery needs from the end of a run until the ledger shows that it owes nothing.
+// Package draws follows the leases that were drawn for a check. The provider of such a lease must deliver the evidence
+// that the check needs. A drawn lease that stays undelivered is fined, so the node keeps what a delivery needs from the
+// end of a run until the ledger shows that it owes nothing.
 //
 // The functions are safe for concurrent use. Their state is in package owed.
 package draws
@@ -19,7 +20,8 @@ import (
 )
 
 const (
-	// reviewEvery is the least interval between two questions about one lease. It grows with the lease's age.
+	// reviewEvery is the least interval between two ledger queries about one lease. The interval grows with the lease's
+	// age.
 	reviewEvery = 2 * time.Second
 	// maxReviewDelay is the longest such interval, in ms.
 	maxReviewDelay = 5 * 60_000
@@ -51,8 +53,9 @@ func isUndelivered(ctx context.Context, e *env.Env, ref record.Ref) (bool, error
 	return err == nil && draws[0].IsOpen() && !draws[0].Delivered, err
 }
 
-// OwesState reports whether the ledger lists a lease as undelivered, with a receipt for the given module. Only then
-// does the owner's policy give way, or a gateway could run any module by calling it a reproduction.
+// OwesState reports whether the ledger lists a lease as undelivered, with a receipt for the given module. Only then may
+// a request to reproduce a state bypass the owner's policy. Otherwise a gateway could run any module by calling it a
+// reproduction.
 func OwesState(ctx context.Context, e *env.Env, ref, module record.Ref) bool {
 	if undelivered, _ := isUndelivered(ctx, e, ref); !undelivered { // The gateway asks again after a refusal.
 		return false

@@ -94,8 +94,8 @@ func (e *Env) TimeFault() error {
 // CanProve reports whether the provider has the keepers' keys, without which no entry can be proven.
 func (e *Env) CanProve() bool { return len(e.File.Raw()) > 0 }
 
-// RetireSnapshots has snapshots deleted once no delivery holds them. If this node is one of the job's gateways, it has
-// only one copy of each, and that role decides.
+// RetireSnapshots has snapshots deleted once no delivery of evidence holds them. It does nothing if this node is also
+// one of the job's gateways. Both roles then share one copy of each snapshot, and the gateway decides when it goes.
 func (e *Env) RetireSnapshots(gateways []record.NodeID, snapshots []record.Ref) {
 	switch {
 	case slices.Contains(gateways, e.ID):

@@ -25,7 +25,8 @@ import (
 // A chain holds what a durable service's run has done since its current lease began.
 type chain struct {
 	run *run
-	// The context outlasts the run's by interimUpload, so that a reclaimed run can hand over its last snapshot.
+	// ctx ends interimUpload later than the run's context, so that a run whose device is reclaimed can still hand over
+	// its last snapshot.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	sending sync.WaitGroup
@@ -39,9 +40,9 @@ type chain struct {
 	lease   record.Ref    // the signed lease to which the following fields belong
 	origin  savedState    // from which that lease began
 	latest  *savedState   // the newest snapshot whose handover has not begun, or nil
-	isSent  chan struct{} // closed when all snapshots have their renewal; nil while they have
+	isSent  chan struct{} // closed once every snapshot's lease is renewed; nil if none is waiting
 	events  []byte        // of the trace since origin
-	dropped int           // bytes of the run's events before those
+	dropped int           // bytes of the run's earlier events, which have been discarded
 }
 
 // A savedState is a snapshot of the run.
@@ -57,7 +58,8 @@ type savedState struct {
 
 func (s *savedState) refs() []record.Ref { return append(slices.Clip(s.others), s.Blob.Ref) }
 
-// A snapshot must hold the reply to every call that can be in flight, and a worker must take the largest envelope.
+// These constants fail to compile unless a snapshot can hold the replies to all calls in flight, and a worker accepts
+// the largest message envelope.
 const _, _ = uint(snapshot.MaxReplies - wire.MaxInFlight), uint(sandbox.MaxRequest - trace.MaxInline - 1)
 
 // New calls wait while the current lease's events or large requests exceed these sizes in bytes. The calls in flight
@@ -129,7 +131,8 @@ func (c chainEvents) Write(p []byte) (int, error) {
 // Close implements io.Closer.
 func (chainEvents) Close() error { return nil }
 
-// openRequest returns a large request. It keeps only one open, because an open file takes space after its deletion.
+// openRequest opens a large request by its digest. It keeps only one request open at a time, because a deleted file
+// takes disk space for as long as it is open.
 func (c *chain) openRequest(d trace.Digest) (io.ReaderAt, error) {
 	b, ok := c.run.l.Messages.Request(d)
 	if !ok {
@@ -142,7 +145,8 @@ func (c *chain) openRequest(d trace.Digest) (io.ReaderAt, error) {
 	return c.request.Read(b)
 }
 
-// add queues a snapshot for its handover. It replaces one that is still waiting, whose calls it also has.
+// add queues a snapshot for its handover. It replaces a snapshot that is still waiting, because the new one includes
+// all the calls of the old.
 func (c *chain) add(b record.Blob, e sandbox.Event) {
 	store := c.run.ex.env.Blobs
 	s := &savedState{used: *e.Used, trace: e.Trace, at: c.run.ex.env.Now(), release: store.Hold(b.Ref)}
@@ -178,13 +182,13 @@ func (c *chain) hasSaved() bool {
 	return c.lease != c.run.l.Ref() || c.isSent != nil
 }
 
-// tick is called every second. It holds back the calls of a service that is too far ahead of its snapshots, and ends
-// the run of one that is idle.
+// tick is called every second. It pauses new calls while too many events or requests await a snapshot, and ends the run
+// of a service that is idle.
 func (c *chain) tick() {
 	l, lacksSnapshot := c.run.l, c.run.LacksSnapshot()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A service that takes no snapshots must go on, since nothing would ever release its calls.
+	// Calls are paused only if a snapshot is coming, because nothing else would ever resume them.
 	expectsSnapshot := c.isSent != nil || lacksSnapshot
 	isAhead := len(c.events) > maxPendingEvents || l.Messages.TakenBytes() > maxPendingRequests
 	l.HoldBack(isAhead && expectsSnapshot)
@@ -195,7 +199,7 @@ func (c *chain) tick() {
 	}
 }
 
-// drain returns when the run's last snapshot has its renewal, or ctx is cancelled.
+// drain waits until the lease that ends at the run's last snapshot has been renewed, or ctx is cancelled.
 func (c *chain) drain(ctx context.Context) {
 	c.mu.Lock()
 	isSent := c.isSent
@@ -210,7 +214,8 @@ func (c *chain) drain(ctx context.Context) {
 	}
 }
 
-// finish ends the handovers of a run that has ended. It fails unless the current lease still needs a receipt.
+// finish completes the pending handovers of a run that has ended. It returns an error if the gateway has not renewed
+// the lease after the last of them, because there is then no open lease for the run's final receipt.
 func (c *chain) finish() error {
 	c.mu.Lock()
 	var size uint64

@@ -37,6 +37,8 @@ func (u *earlyUpload) add(ref record.Ref, size int64) {
 	u.startLocked()
 }
 
+// startLocked starts a transfer of the queued blobs, unless one is running or too few bytes are queued. After a failed
+// transfer, no further one starts.
 func (u *earlyUpload) startLocked() {
 	if u.busy || u.bytes < minEarlyUpload {
 		return
@@ -58,7 +60,8 @@ func (u *earlyUpload) stop() {
 	u.sending.Wait()
 }
 
-// pushEarly spares a job without retention, because the gateway can erase only the outputs that a receipt lists.
+// pushEarly uploads outputs to the gateway before the receipt exists. It skips a job that forbids the retention of its
+// data, because the gateway can erase only the outputs that a receipt lists.
 func (r *run) pushEarly(ctx context.Context, refs []record.Ref) error {
 	gateway := r.l.Supervisor().ID
 	if r.l.Job.Value.NoRetention || gateway == r.ex.env.ID {

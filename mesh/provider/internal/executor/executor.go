@@ -5,8 +5,14 @@
 //
 // # Terms
 //
-//   - An interim receipt commits to the work of a task that its provider gives up unfinished.
-//   - A durable service runs under a chain of leases, each of which renews the one before.
+//   - A lease is the contract for one attempt at a task, and a run is its execution on this node.
+//   - A slot is a device's capacity for one run, and a receipt is the provider's signed bill for it.
+//   - A manifest lists a run's outputs and its trace, the record against which the run can be checked.
+//   - An interim receipt bills the work of a task that its provider gives up unfinished.
+//   - A service is a task that answers calls. A durable service saves its state in snapshots, and a plain one does not.
+//   - A durable service runs under a chain of leases, each of which ends at a snapshot and is then renewed.
+//   - A handover uploads such a snapshot to the gateway, and signs the receipt that ends the lease.
+//   - A delivery is the upload of what a check needs, such as a snapshot. The gateway may ask for it after the run.
 //   - To waive a lease is to give up the pay that the ledger already holds for it.
 package executor
 
@@ -38,7 +44,7 @@ type Host interface {
 	Limits() policy.Limits
 	// OccupiedSlots returns the number of running leases and recomputations.
 	OccupiedSlots() uint32
-	// BusyTime returns how many of the nanoseconds that a lease's kernels have taken are due to its device.
+	// BusyTime converts the nanoseconds that a lease's kernels have taken to the part that is due to its device.
 	BusyTime(l *lease.Lease, kernels uint64) uint64
 	// PaysOnlyReceipts reports whether the mesh is known to be at record.LevelBilling.
 	PaysOnlyReceipts() bool
@@ -47,7 +53,7 @@ type Host interface {
 	SensorsOf(*lease.Lease) telemetry.Totals
 	// Versions returns the versions of the software that runs a lease.
 	Versions(*lease.Lease) string
-	// YieldChallenges ends the challenges on some devices for which no job waits.
+	// YieldChallenges stops the gateways' device tests on some devices, except for tests that a job is waiting for.
 	YieldChallenges(record.DeviceSet)
 	// RunFailed draws conclusions about a lease's devices from an error of its worker, and returns the error to report.
 	RunFailed(*lease.Lease, error) error
@@ -91,8 +97,9 @@ func (ex *Executor) Execute(ctx context.Context, l *lease.Lease, q wire.StartReq
 	}
 }
 
-// executeOnce returns a *sandbox.KernelError if the task should start again. The last argument says that the previous
-// run has ended with a fault that named no kernel.
+// executeOnce runs a lease's task once. It returns a *sandbox.KernelError if a faulty GPU kernel may have ended the
+// run, and the task should start again. The last argument says that the previous run ended with a fault that could not
+// be attributed to a kernel.
 func (ex *Executor) executeOnce(
 	ctx context.Context, l *lease.Lease, q wire.StartRequest, isSearching bool,
 ) (wire.LeaseEvent, error) {
@@ -190,8 +197,9 @@ func (ex *Executor) executeOnce(
 	return end, err
 }
 
-// shouldStartAgain reports whether a run that has ended with a fault should be repeated under its lease. One that has
-// taken requests cannot get them again. One with a snapshot loses less by using a retry, if it has one left.
+// shouldStartAgain reports whether a run that a kernel fault has ended should restart under the same lease. A run that
+// has taken requests cannot, because they would not be sent again. A run with a snapshot loses less work by failing, so
+// that the task resumes from the snapshot, provided that the job has a retry left.
 func (r *run) shouldStartAgain() bool {
 	if r.chain != nil && r.chain.hasSaved() {
 		return false

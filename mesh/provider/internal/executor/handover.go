@@ -19,7 +19,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// This file ends the leases of a durable service's chain.
+// This file implements the handover, which ends a durable service's current lease at a snapshot.
 
 // handOverPause is the time between a failed handover and the next try.
 const handOverPause = time.Second
@@ -65,7 +65,7 @@ func (c *chain) handOver(s *savedState) bool {
 	}
 }
 
-// advance makes a snapshot the origin of the lease that has just begun, and forgets what has led to it.
+// advance makes a snapshot the starting state of the lease that has just begun, and discards the older data.
 func (c *chain) advance(s *savedState) {
 	c.run.l.Messages.DropRequests(s.Calls)
 	c.mu.Lock()
@@ -81,8 +81,8 @@ func (c *chain) advance(s *savedState) {
 	}
 }
 
-// uploadAndSign gives the gateway a snapshot and the trace that leads to it. It returns the event with their receipt,
-// and adds the blobs that a standby may yet ask for to the snapshot's hold.
+// uploadAndSign gives the gateway a snapshot and the trace that leads to it, and returns the event with the lease's
+// receipt. The uploaded blobs stay held together with the snapshot, because a standby gateway may still ask for them.
 func (c *chain) uploadAndSign(s *savedState) (end wire.LeaseEvent, _ error) {
 	ex, l, store := c.run.ex, c.run.l, c.run.ex.env.Blobs
 	replies, releaseReplies := l.Messages.HoldReplies(s.Calls)
@@ -164,7 +164,8 @@ func (c *chain) manifestAt(s *savedState) (m record.Manifest, err error) {
 	return m, c.run.ex.erasures.AddOutput(c.run.l.Job, m.Trace.Events.Ref)
 }
 
-// oweRequests returns the large requests up to a call, and keeps them for as long as the current lease may be checked.
+// oweRequests returns the large requests up to the call with the number upTo. It keeps them in the store for as long as
+// a check of the current lease may ask for them.
 func (c *chain) oweRequests(upTo uint64) []record.Message {
 	l := c.run.l
 	list := l.Messages.Requests(upTo)
@@ -204,7 +205,8 @@ func (c *chain) savedReceipt(used sandbox.Usage, at record.Millis) record.Receip
 	return r
 }
 
-// before returns the Before of the current lease's receipt.
+// before returns the service's usage before the current lease, for the receipt's field Before. It is nil if the lease
+// did not start from a snapshot.
 func (c *chain) before() *record.Usage {
 	if c.origin.Blob.Size == 0 {
 		return nil
@@ -217,7 +219,8 @@ func (c *chain) timesUntil(end record.Millis) (record.Millis, record.Phases) {
 	return c.origin.at, record.Phases{Run: end - c.origin.at}
 }
 
-// endForGood prepares the receipt of a service that has ended. It returns the part of the run's usage that is unpaid.
+// endForGood prepares the final receipt of a service that has ended and will not resume. It returns the usage since the
+// last snapshot, which no earlier lease has billed.
 func (c *chain) endForGood(used sandbox.Usage) (sandbox.Usage, error) {
 	if err := c.finish(); err != nil {
 		return used, err
@@ -228,12 +231,13 @@ func (c *chain) endForGood(used sandbox.Usage) (sandbox.Usage, error) {
 	return usageSince(used, c.origin.used), errors.Join(err, out.Close())
 }
 
-// endInterrupted returns the last event of a run that has ended while its service goes on. Calls after the last
-// snapshot are not paid, because their caller repeats them.
+// endInterrupted returns the last event of an interrupted run, whose service will resume from its last snapshot. Calls
+// after that snapshot are not paid, because their caller sends them again.
 func (c *chain) endInterrupted(res sandbox.Result, why error) (wire.LeaseEvent, error) {
 	err := c.finish()
 	isAsleep := errors.Is(why, lease.ErrAsleep)
-	// A provider that could hand back a lease without any progress would keep a service from ever running.
+	// The run counts as lost if it has unsaved calls, or is still under its first lease. A provider that could hand
+	// back a first lease without penalty could keep a service from ever running.
 	if err != nil || c.run.l.HasCallsAfter(c.origin.Calls) || !isAsleep && c.lease == c.run.l.Ref() {
 		return wire.LeaseEvent{}, lease.Lost(why)
 	}

@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// From record.LevelBilling on, only a receipt is paid. A run that does not reach its end therefore gets an interim one.
+// From record.LevelBilling on, only work with a receipt is paid. An interrupted run therefore gets an interim receipt.
 
 // interimUpload limits the upload that precedes an interim receipt, because the task is waiting for its next provider.
 // The gateway fetches whatever is missing then.
@@ -32,14 +32,15 @@ func (ex *Executor) interruption(ctx context.Context, l *lease.Lease) (interim b
 	return ex.host.PaysOnlyReceipts(), why
 }
 
-// hasServed reports whether a run has given responses for which a second run under its lease would not be paid. Its
-// receipt then waits in the journal for a gateway that has shut down first.
+// hasServed reports whether a run has already sent responses that would go unpaid if the task restarted under the same
+// lease. Such a run needs a receipt even if its gateway has shut down, and the receipt then waits in the journal.
 func (ex *Executor) hasServed(l *lease.Lease) bool {
 	isRemote := l.Supervisor().ID != ex.env.ID
 	return l.WasCalled() && !l.Job.Value.IsDurable() && (isRemote || !l.MayRunAgain())
 }
 
-// billedUsage returns the usage for which a receipt asks to be paid. The error is why the run was interrupted, or nil.
+// billedUsage returns the usage that a run's receipt bills. The error interrupted says why the run ended early, or is
+// nil. An interrupted run usually bills only the work up to its last snapshot.
 func (r *run) billedUsage(res sandbox.Result, interrupted error) record.Usage {
 	rent := r.l.Signed.Value.Rent
 	u := r.ex.usageWithRent(r.l, res.Usage)
@@ -51,7 +52,8 @@ func (r *run) billedUsage(res sandbox.Result, interrupted error) record.Usage {
 	case res.Trace == nil && r.l.Job.Value.Check != record.Unchecked && r.ex.host.PaysOnlyReceipts():
 		u.Work = 0
 		return u.WithRent(rent, 0)
-	// A plain service has delivered its responses, and a gateway that is away cannot have had the recent snapshots.
+	// All work is billed if nobody will redo it. A plain service has already sent its responses, and a gateway that has
+	// stopped paying cannot have received the recent snapshots.
 	case interrupted == nil || saved == nil || r.isPlainService() || errors.Is(interrupted, lease.ErrUnpaidWork):
 		return u
 	}

@@ -8,8 +8,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// hold keeps blobs in a store with a limit until the run ends. Otherwise snapshots could evict the run's own inputs,
-// whose open files would go on taking space that nothing counts.
+// hold protects blobs from eviction until the run ends, if the store has a size limit. Otherwise snapshots could evict
+// the run's own inputs, whose open files would go on taking disk space that the store no longer counts.
 func (r *run) hold(blobs ...record.Blob) {
 	if r.ex.host.Limits().Disk == 0 {
 		return
@@ -24,8 +24,9 @@ func (r *run) hold(blobs ...record.Blob) {
 	r.holds = append(r.holds, release)
 }
 
-// snapshotRoom returns the size in bytes of a lease's largest snapshot. The previous snapshot is kept until the next is
-// complete, and under a limit the inputs take their share first.
+// snapshotRoom returns the largest size in bytes that a lease's snapshot may have. The store must hold two, because the
+// previous snapshot is kept until the next is complete. If the store has a size limit, the inputs count against it
+// first.
 func (ex *Executor) snapshotRoom(l *lease.Lease) uint64 {
 	room := uint64(ex.env.Blobs.Capacity())
 	if ex.host.Limits().Disk > 0 {

@@ -32,6 +32,7 @@ func (r *run) Create(name string) (io.WriteCloser, error) {
 	return r.createBlob(name), nil
 }
 
+// createBlob returns an output that encrypts what is written to it under a new key, and streams it into the blob store.
 func (r *run) createBlob(name string) *output {
 	var key [32]byte
 	rand.Read(key[:])

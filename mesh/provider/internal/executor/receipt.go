@@ -20,6 +20,7 @@ import (
 // uploaded as blobs.
 const maxInline = 1 << 20
 
+// receipt builds the unsigned receipt for a run that has ended with the result res.
 func (ex *Executor) receipt(l *lease.Lease, r *run, body record.Body, res sandbox.Result) record.Receipt {
 	current := l.Current()
 	v := current.Value

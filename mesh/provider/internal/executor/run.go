@@ -80,8 +80,9 @@ func (ex *Executor) stage(
 	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(ex.saveEvery), l.VRAM, ex.tracing(l, body)
 	s.MaxSnapshot = ex.snapshotRoom(l)
 	s.Profile = body.Labels[wire.ProfileLabel] != ""
-	// A service that is not durable waits for requests within its steps, and the ranks of a pool wait for each other.
-	// The gateway lets rank 0 of an elastic pool finish its step before it stops the others.
+	// Only a task that can finish its step by itself may be asked to. A plain service waits for requests within its
+	// steps, and the ranks of a pool wait for each other. The exception is rank 0 of an elastic pool, which the gateway
+	// lets finish its step before it stops the other ranks.
 	leadsElasticPool := l.Job.Value.Retries > 0 && l.Signed.Value.Shard == 0
 	s.SaveLast = !r.isPlainService() && (body.Env["MESH_POOL"] == "" || leadsElasticPool)
 	if err := ex.openSecrets(&s, l.Job.Key.ID(), body.Secrets); err != nil {
@@ -101,7 +102,8 @@ func (ex *Executor) stage(
 	return r, s, r.startChain(from)
 }
 
-// isPlainService reports whether the run is a service whose calls nobody repeats after a loss.
+// isPlainService reports whether the run is a service that is not durable, so that nobody repeats its calls after a
+// loss.
 func (r *run) isPlainService() bool { return r.body.Service && !r.l.Job.Value.IsDurable() }
 
 // openSecrets decrypts the secrets that the tenant sealed for this node. They go only to the worker's memory.

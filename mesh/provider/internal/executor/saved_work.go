@@ -15,11 +15,11 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// A node that crashes signs no more receipts, although the task goes on from its last snapshot. This file therefore
-// signs one with each snapshot.
+// If this node crashes, the task resumes elsewhere from its last snapshot, but the node can no longer sign a receipt
+// for the work up to there. This file therefore signs a receipt in advance with each snapshot.
 
-// signSavedWork returns the interim receipt for a run up to a snapshot, after uploading its trace. It returns nil if no
-// gateway would settle one. A service gets none, because its trace must hold every response.
+// signSavedWork returns the interim receipt for a run up to a snapshot, after uploading its trace. It returns nil if
+// the gateway would not settle such a receipt. A service never gets one, because its trace must hold every response.
 func (r *run) signSavedWork(ctx context.Context, gateway record.NodeID, s record.Snapshot) (*wire.SavedWork, error) {
 	if r.body.Service || !r.settlesSavedWork(ctx) {
 		return nil, nil
@@ -54,7 +54,7 @@ func (r *run) settlesSavedWork(ctx context.Context) bool {
 	if r.ex.env.MeshFile.FeatureLevel() >= record.LevelDelivery {
 		return true
 	}
-	if r.level <= record.LevelBase { // That is also the level of a gateway that has not answered.
+	if r.level <= record.LevelBase { // A gateway that did not answer also yields this level.
 		r.level = r.ex.meshLevel(ctx, r.l)
 	}
 	return r.level >= record.LevelDelivery
@@ -98,7 +98,7 @@ func (r *run) manifestAt(ctx context.Context, gateway record.NodeID, s record.Sn
 	return m, err
 }
 
-// cutAt returns the manifest's form of a trace that ends at a snapshot, without its events.
+// cutAt converts the state of a trace at a snapshot to the record.Trace for a manifest, without the trace's events.
 func cutAt(t *trace.State) *record.Trace {
 	return &record.Trace{
 		Steps: t.Steps, Calls: t.Calls, Chain: t.Chain, Cut: true, Tolerant: t.Tolerant, Constrained: t.Constrained,

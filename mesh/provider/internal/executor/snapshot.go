@@ -36,8 +36,9 @@ type snapshotState struct {
 	superseded   []record.Ref // older snapshots that the store may evict once a gateway has a newer one
 	senders      sync.WaitGroup
 
-	// uploading keeps an older snapshot from being announced after a newer one. It is not a mutex, because an upload
-	// can wait for a failover, and those behind it must still keep their deadlines.
+	// uploading serialises uploads, so that an older snapshot is never announced after a newer one. It is a semaphore
+	// and not a mutex, because an upload can block during a failover, and those waiting behind it must honour their
+	// contexts.
 	uploading *semaphore.Weighted
 	resender  sync.WaitGroup
 	level     record.Level // of the mesh at the first upload, or zero; guarded by uploading
@@ -245,8 +246,8 @@ func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s recor
 	return err
 }
 
-// keepSnapshots keeps the snapshots of a run that has ended for as long as a delivery may need them, and the room to
-// reproduce a state from them.
+// keepSnapshots retains the snapshots of a finished run for as long as a check may ask for a state. It also reserves
+// the disk space for reproducing such a state from them.
 func (r *run) keepSnapshots() {
 	data := owed.Lease{Inputs: r.l.InputBytes}
 	r.mu.Lock()

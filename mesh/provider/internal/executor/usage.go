@@ -7,7 +7,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// enter reports a new stage of a run with the next heartbeats.
+// enter records that a run has entered a new stage, which the following heartbeats report.
 func (ex *Executor) enter(l *lease.Lease, s wire.Stage) {
 	ex.reportActivity(l, wire.Activity{Stage: s})
 }

@@ -35,7 +35,8 @@ func (runnableCounter) count(pids []int) (n int) {
 	return n
 }
 
-// statFields returns the fields of a stat file that follow the program's name. One that has just exited has none.
+// statFields returns the fields of a stat file in /proc that follow the program's name. It returns none for a process
+// or thread that has just exited.
 func statFields(path string) []string {
 	data, _ := os.ReadFile(path)
 	stat := string(data)

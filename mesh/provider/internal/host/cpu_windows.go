@@ -32,6 +32,7 @@ func processCPUTime(pid int) time.Duration {
 // a CPU that has nothing else to do, so one thread counts as waiting if no CPU has been idle since the previous call.
 type runnableCounter struct{ idle, all time.Duration }
 
+// count returns 1 if the CPUs have been idle for less than 1 % of the time since the previous call, and otherwise 0.
 func (c *runnableCounter) count([]int) int {
 	var idle, system, user windows.Filetime
 	ok, _, _ := getSystemTimes.Call(uintptr(unsafe.Pointer(&idle)), uintptr(unsafe.Pointer(&system)),

@@ -14,6 +14,7 @@ import (
 // Memory returns the RAM that this process can use within its cgroups, and the machine's bytes of RAM and swap.
 func Memory() (_ policy.HostMemory, withSwap uint64) { return readHostMemory(os.DirFS("/")) }
 
+// readHostMemory implements Memory by reading /proc and the cgroup files below root.
 func readHostMemory(root fs.FS) (m policy.HostMemory, withSwap uint64) {
 	info := readCounters(root, "proc/meminfo")
 	if _, known := info["MemAvailable"]; !known {

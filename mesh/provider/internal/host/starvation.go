@@ -4,8 +4,8 @@ import (
 	"time"
 )
 
-// starvedFactor is how many times less CPU time than they ask for tasks must get to count as starved. It is half of the
-// factor at which a gateway calls a task slow.
+// Tasks count as starved if they get less than 1/starvedFactor of the CPU time that they ask for. The factor is half of
+// that at which a gateway calls a task slow.
 const starvedFactor = 5
 
 // A Starvation sums the time for which the node's tasks were starved.

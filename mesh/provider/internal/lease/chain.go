@@ -11,7 +11,7 @@ import (
 // A durable service's run goes on under a chain of signed leases. Each ends with a receipt for a snapshot, and the
 // gateway then renews it. The service takes calls meanwhile, and the renewal pays for them.
 
-// A chain says under which signed lease a run is. The lease's mutex guards it.
+// A chain tracks which signed lease currently covers a run. The Lease's mutex guards it.
 type chain struct {
 	current record.Signed[record.Lease]
 	billed  sandbox.Usage // what the run had used when current began
@@ -49,7 +49,7 @@ func (l *Lease) AwaitsRenewal() bool {
 	return l.chain.receipt != nil
 }
 
-// AwaitRenewal returns nil once the current lease has no receipt.
+// AwaitRenewal blocks while the current lease has ended with a receipt and the gateway has not renewed it yet.
 func (l *Lease) AwaitRenewal(ctx context.Context) error {
 	for {
 		l.mu.Lock()
@@ -66,7 +66,8 @@ func (l *Lease) AwaitRenewal(ctx context.Context) error {
 	}
 }
 
-// Renew moves the run to an untrusted lease, if that is the renewal for which it has bid. It is idempotent.
+// Renew continues the run under the lease next, which comes from the network. It refuses next unless that is the
+// renewal for which the provider has bid, with the same terms. It is idempotent.
 func (l *Lease) Renew(next record.Signed[record.Lease]) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

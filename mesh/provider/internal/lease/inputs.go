@@ -19,7 +19,8 @@ func (l *Lease) SetInputs(blobs []record.Blob) {
 // IsSmall reports whether a blob is too small to be worth a download from another provider.
 func IsSmall(b record.Blob) bool { return b.Size < wire.MinSharedSize }
 
-// Inputs returns the blobs that the lease may share, or nil until its body is open.
+// Inputs returns the sizes of the input blobs that the lease may share with other providers. It returns nil until the
+// job's body has been decrypted.
 func (l *Lease) Inputs() map[record.Ref]int64 {
 	if sizes := l.inputs.Load(); sizes != nil {
 		return *sizes

@@ -7,8 +7,11 @@
 // # Terms
 //
 //   - The supervisor is the gateway that currently pays for a lease. A standby gateway can take its place.
-//   - A chain is the series of leases under which one durable service runs.
-//   - A session is a series of consecutive calls of one caller to such a service.
+//   - A listener is a gateway's stream of a lease's events.
+//   - A voucher is the gateway's signed payment for the work so far, and a receipt is the provider's final bill.
+//   - A service is a task that answers requests, or calls. A durable service also saves its state in snapshots.
+//   - A chain is the series of signed leases under which one run of a durable service goes on. Each ends at a snapshot.
+//   - A session is a series of consecutive calls of one caller to a durable service.
 package lease
 
 import (
@@ -35,7 +38,7 @@ type Terms struct {
 
 	Devices    record.DeviceSet
 	VRAM       uint64          // bytes on each device; on a CPU, zero means unlimited
-	InputBytes uint64          // of the job's inputs; zero if the gateway has not told it
+	InputBytes uint64          // total size of the job's inputs; zero if the gateway has not said
 	Rules      *workload.Rules // the workload rules that were sent with the bid, or nil
 	Messages   *messages.Store // nil unless the job is a durable service
 }
@@ -103,8 +106,9 @@ func IsParty(peer record.NodeID, job record.Signed[record.Job], lease record.Sig
 // Gateways returns the gateways that may need a lease's data.
 func (l *Lease) Gateways() []record.NodeID { return append(l.Job.Value.Gateways(), l.Signed.By()) }
 
-// WorkerName returns the name under which tasks share a worker and a cache of compiled modules. A job without retention
-// has its own, so that both can be erased while the tenant's other jobs run.
+// WorkerName returns the key under which tasks share a worker process and a cache of compiled modules. A job that
+// forbids the retention of its data gets a key of its own, so that its worker and cache can be erased while the
+// tenant's other jobs run.
 func WorkerName(job record.Signed[record.Job]) string {
 	if job.Value.NoRetention {
 		return job.By().String() + "/" + job.Ref().String()
@@ -137,7 +141,8 @@ func (l *Lease) LogEnd(log *slog.Logger, end wire.LeaseEvent, err error) {
 		l.AmountAttr("vouched", vouched), "receipt", "to be settled")
 }
 
-// AmountAttr returns an attribute for the log. That of a team's lease is empty, so the log leaves it out.
+// AmountAttr returns a log attribute for an amount of credits. In a team, where nothing is paid, the attribute is
+// empty, so the log leaves it out.
 func (l *Lease) AmountAttr(key string, a record.Amount) slog.Attr {
 	if l.Job.Value.IsFree() {
 		return slog.Attr{}

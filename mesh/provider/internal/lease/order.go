@@ -39,8 +39,9 @@ func errBusy() error { return wire.Refuse(wire.Unavailable, "call: the service i
 // errGone has the caller look for the service elsewhere. Only the gateway knows whether it has ended.
 func errGone() error { return wire.Refuse(wire.Unavailable, "call: the service has left this node") }
 
-// StartOrder lets a durable service take calls. It has answered some calls under earlier leases, of which the last
-// came from the given session and have the given replies.
+// StartOrder lets a durable service take calls, continuing where its snapshot left off. Earlier leases have answered
+// the given number of calls. The last of those came from the session sessionID, and replies holds the most recent
+// replies, for callers that ask again.
 func (l *Lease) StartOrder(calls, sessionID uint64, replies [][]byte) {
 	o := &l.order
 	o.mu.Lock()
@@ -73,7 +74,7 @@ func (l *Lease) SessionOf(calls uint64) uint64 {
 	return o.sessions[0].id
 }
 
-// HoldBack makes new calls wait, or lets them go on.
+// HoldBack pauses the delivery of new calls to the task if on is true, and resumes it otherwise.
 func (l *Lease) HoldBack(on bool) {
 	o := &l.order
 	o.mu.Lock()
@@ -84,8 +85,8 @@ func (l *Lease) HoldBack(on bool) {
 	}
 }
 
-// CloseOrder makes the service refuse all further calls, unless it has had more than the given number or another is
-// arriving. It reports whether it has done so.
+// CloseOrder makes an idle service refuse all further calls, so that it can go to sleep, and reports whether it is
+// closed. It does nothing if the service has received more than the given number of calls, or one is being uploaded.
 func (l *Lease) CloseOrder(calls uint64) bool {
 	o := &l.order
 	o.mu.Lock()
@@ -181,8 +182,8 @@ func (s *Server) serveInOrder(
 	}
 }
 
-// A placement says what to do with a call: await the reply of call, try again after wait or upload, or else send the
-// refusal.
+// A placement says what to do with an incoming call. If call is set, the handler awaits its reply. If wait or upload is
+// set, the handler tries again once that channel is closed. Otherwise it sends the refusal.
 type placement struct {
 	call         *orderedCall
 	wait, upload <-chan struct{}

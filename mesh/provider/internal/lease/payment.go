@@ -72,8 +72,8 @@ func (l *Lease) Meter(now record.Millis, work record.Work, isRent bool) bool {
 	return l.meterLocked(now, work, isRent)
 }
 
-// MeterSince is like Meter, and gets the usage from a function. That receives what the run had used when the current
-// lease began, and must not block.
+// MeterSince is like Meter for a run that may span several signed leases. It calls since with what the run had used
+// when the current lease began, and since returns the usage after that. The function since must not block.
 func (l *Lease) MeterSince(now record.Millis, since func(billed sandbox.Usage) record.Usage) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,6 +81,8 @@ func (l *Lease) MeterSince(now record.Millis, since func(billed sandbox.Usage) r
 	return l.meterLocked(now, used.Billable(), used.PaysRent())
 }
 
+// meterLocked records the work so far, and reports whether payment allows the run to continue. It cancels a run that
+// has been paused for too long, because its gateway does not pay or its credits are used up.
 func (l *Lease) meterLocked(now record.Millis, work record.Work, isRent bool) bool {
 	t := &l.payment
 	t.Work, t.Renting = work, isRent
@@ -155,6 +157,7 @@ func (s *Server) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRequ
 	return wire.Ack{}, refused
 }
 
+// accept checks a voucher's signer and that it follows the previous voucher, and records it as the lease's latest.
 func (s *Server) accept(v record.Signed[record.Voucher]) error {
 	l := s.leases.Find(v.Value.Lease)
 	if l == nil {

@@ -77,9 +77,9 @@ func (l *Lease) newRequest(number uint64, data, signature []byte) (sandbox.Reque
 	return q, r
 }
 
-// MayRunAgain reports whether the task can start anew under the lease. A check looks for all of a lease's responses in
-// its trace, and that of a new run would lack the earlier ones. A durable service needs a new lease, because only that
-// resumes from its snapshot.
+// MayRunAgain reports whether the task can be restarted under the same lease after a fault. It cannot once it has
+// responded to a request, because a check expects all the lease's responses in the trace, and a new run's trace would
+// lack them. A durable service needs a new lease, because only a new lease resumes from its snapshot.
 func (l *Lease) MayRunAgain() bool {
 	return !l.Job.Value.IsDurable() && (!l.Job.Value.HasParts() || !l.wasCalled.Load())
 }
@@ -92,7 +92,8 @@ func (l *Lease) acceptRequest(data, signature []byte) error {
 	if !l.Job.Value.HasEvidence() || l.Job.Value.HasDigests() {
 		return nil
 	}
-	// The node would work unpaid if a check did not take the request as the tenant's.
+	// Verify the tenant's signature now. A later check would reject a request without one, and the work would be
+	// unpaid.
 	l.senders.mu.Lock()
 	defer l.senders.mu.Unlock()
 	if l.senders.verified == nil {

@@ -30,8 +30,8 @@ func (s *Server) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Pay, s.handleVouchers)
 }
 
-// The stop method ends a run. A request without a notice period is a cancellation by the tenant, who still pays for
-// the work so far. A request with a notice period is a preemption.
+// stop handles the Stop RPC, which ends a run. A request without a notice period is a cancellation by the tenant, who
+// still pays for the work so far. A request with a notice period is a preemption.
 func (s *Server) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) (wire.Ack, error) {
 	l, err := s.leaseToStop(ctx, c, q.Lease)
 	if err != nil {

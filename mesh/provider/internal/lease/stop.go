@@ -67,8 +67,8 @@ func (l *Lease) untilStopIsLate() time.Duration {
 	return stopWait - time.Since(l.last.askedAt)
 }
 
-// AwaitStop calls upload for a run that FinishStep has ended, and then waits for the Stop RPC. It returns at once for
-// any other run. The context is that of the run.
+// AwaitStop completes a run that FinishStep has ended early: it calls upload to send the last snapshot, and then waits
+// a limited time for the gateway's Stop RPC. It returns at once for any other run. The context is the run's.
 func (l *Lease) AwaitStop(ctx context.Context, upload func(context.Context)) {
 	if l.untilStopIsLate() <= 0 {
 		return

@@ -21,13 +21,14 @@ const maxEnded = 4096
 type Table struct {
 	mu  sync.Mutex
 	all map[record.Ref]*Lease
-	// The renewable map holds the durable services among them, which Find also knows by their current lease.
+	// renewable holds the leases of durable services, which Find can also look up by their current signed lease.
 	renewable map[record.Ref]*Lease
 	ended     []record.Ref // ended leases, oldest first
 	// This map holds the leases that were loaded from the journal after a restart. Each stays here until a gateway
 	// asks to resume it.
 	recovered map[record.Ref]journal.Entry
-	// The started field is the time of the first call of Expire. No gateway could fetch a receipt while the node was off.
+	// started is the time of the first call of Expire. A recovered interim receipt ages only from then, because no
+	// gateway could fetch it while the node was off.
 	started record.Millis
 }
 
@@ -36,7 +37,7 @@ func NewTable(recovered map[record.Ref]journal.Entry) *Table {
 	return &Table{all: map[record.Ref]*Lease{}, renewable: map[record.Ref]*Lease{}, recovered: recovered}
 }
 
-// Find returns the run that began with a signed lease or is under it now, or nil.
+// Find returns the run whose first or current signed lease has the given hash, or nil.
 func (t *Table) Find(ref record.Ref) *Lease {
 	t.mu.Lock()
 	defer t.mu.Unlock()

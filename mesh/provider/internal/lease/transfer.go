@@ -16,7 +16,8 @@ import (
 // node to store its reply.
 const messageWait = time.Minute
 
-// minBypassed is the size in bytes from which a message on one machine is worth a socket of its own.
+// minBypassed is the size in bytes from which a message between processes on one machine goes over a Unix socket
+// instead of QUIC.
 const minBypassed = 1 << 20
 
 // awaitMessage waits until the lease's messages have changed.
@@ -56,7 +57,8 @@ func (s *Server) transferMessage(
 	if err != nil {
 		return err
 	}
-	// A call that is too far ahead finds the service behind, and its caller then repeats the earlier ones.
+	// Decline the upload if the call has been taken already, or is too far ahead. In the second case, the call itself
+	// is told that the service is behind, and its caller then repeats the earlier calls.
 	if q.Number < next || q.Number-next >= wire.MaxInFlight {
 		_, err := accept(wire.TransferReply{Needless: true})
 		return err
@@ -80,7 +82,7 @@ func withBypass(ctx context.Context, accept wire.Accept[wire.TransferReply]) wir
 			return accept(rep)
 		}
 		bypass, err := blob.OpenBypass()
-		if err != nil { // The stream is only slower.
+		if err != nil { // The QUIC stream still works, only more slowly.
 			return accept(rep)
 		}
 		defer bypass.Close()

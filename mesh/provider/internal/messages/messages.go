@@ -100,6 +100,8 @@ func (s *Store) setLocked(all map[uint64]kept, m kept) {
 	s.signalLocked()
 }
 
+// beginUpload registers an upload, and reports false if the waiting requests would then exceed maxAhead. One upload for
+// the call that the service needs next is always admitted.
 func (s *Store) beginUpload(u upload, isNext bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,7 +1,10 @@
 // Package owed keeps the data and the disk space that a provider needs to deliver its ended leases.
 //
-// It lists each lease in a file that survives a restart. A Table is safe for concurrent use, and calls only the blob
-// store under its lock, so a caller may hold any other.
+// A lease that has ended may be drawn, or selected for a check. The provider must then deliver evidence: the outputs,
+// and states that it reproduces by running the task again from a snapshot.
+//
+// The package lists each lease in a file that survives a restart. A Table is safe for concurrent use, and calls only
+// the blob store under its lock, so a caller may hold any other.
 package owed
 
 import (
@@ -17,10 +20,11 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// MaxAge is the longest that a lease is listed. It allows a day for the settlement, with which the deadline begins.
+// MaxAge is the longest that a lease is listed. It is the time allowed for a delivery, which counts from the
+// settlement, plus a day for the settlement itself.
 const MaxAge = record.DeliveryPeriod + 86_400_000
 
-// snapshotShare limits a lease's snapshots to that fraction of the spare space. They only save recomputation, and must
+// A lease's snapshots may take at most 1/snapshotShare of the spare disk space. They only save recomputation, and must
 // not crowd out other tasks.
 const snapshotShare = 4
 
@@ -41,7 +45,8 @@ type Lease struct {
 	Ended     record.Millis   `cbor:"4,keyasint"`
 	Outputs   []record.Ref    `cbor:"5,keyasint,omitempty"` // includes the manifest
 	Snapshots []record.Ref    `cbor:"6,keyasint,omitempty"` // oldest first
-	// Inputs and State are the bytes that a reproduction has to download again and to write.
+	// Inputs and State are the disk space for reproducing a state, in bytes: the inputs that must be downloaded again,
+	// and the state that is written.
 	Inputs uint64 `cbor:"7,keyasint,omitempty"`
 	State  uint64 `cbor:"8,keyasint,omitempty"`
 	// Requests lists a durable service's large requests. They are held, and not pinned, so that they go with the entry.
@@ -104,6 +109,8 @@ func (t *Table) Keep(l Lease) (err error) {
 	return errors.Join(err, t.write(l))
 }
 
+// merge adds what l lists to the lease's entry, and holds the blobs that are new. It returns the merged lease, and
+// whether anything has changed.
 func (t *Table) merge(l Lease) (_ Lease, changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -218,8 +225,9 @@ func (t *Table) HasOutputsOf(job record.Ref) bool {
 	return slices.ContainsFunc(t.List(), func(l Lease) bool { return l.Job == job && len(l.Outputs) > 0 })
 }
 
-// MakeRoom lets the store evict all snapshots if it could not otherwise hold the reproduction of a lease's state. That
-// happens if the owner has lowered the limit, or tasks that were already running have left large outputs.
+// MakeRoom releases the snapshots of all leases for eviction, if the store would otherwise have no room to reproduce
+// the given lease's state. That happens if the owner has lowered the disk limit, or tasks that were already running
+// have left large outputs.
 func (t *Table) MakeRoom(lease record.Ref) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

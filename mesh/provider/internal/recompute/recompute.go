@@ -1,5 +1,5 @@
 // Package recompute runs tasks again for a gateway that checks their results: those of other providers, and the node's
-// own up to a state that a check of parts needs.
+// own up to a state that a check of parts needs. In the second case, a checker then starts from that state.
 //
 // A Service is safe for concurrent use.
 package recompute
@@ -153,8 +153,8 @@ func (r *Service) recompute(
 	return got, err
 }
 
-// signCall states what an opened kernel call gave on this node. The keepers test such a statement on a CPU, so the node
-// makes none about a call whose bits may differ there.
+// signCall signs this node's result for the one kernel call that a gateway has asked to see. The keepers test such a
+// statement on a CPU, so the node signs nothing for a call whose bits may differ there.
 func (r *Service) signCall(q wire.RecomputeRequest, got *wire.Recomputed) error {
 	a, device := got.Answer, q.Lease.Value.Bid.Value.Device
 	op := kernel.Op(a.Kernel)

@@ -41,7 +41,8 @@ func (all classRecords) add(tenant record.NodeID, class record.Class, u sandbox.
 	all[tenant] = record.Work(outside - within)
 }
 
-// Classes says which tenants get the rate of the class of kernels that their jobs name. The zero value is usable.
+// Classes tracks whether tenants truthfully declare the class of kernels on which their jobs spend their time. A device
+// bids a different rate for each class, and only truthful tenants get that rate. The zero value is usable.
 type Classes struct {
 	mu      sync.Mutex
 	records classRecords
