@@ -87,6 +87,7 @@ func Parse(text []byte) (Config, error) {
 	return c, nil
 }
 
+// parse decodes and validates the YAML of a configuration.
 func parse(text []byte) (Config, error) {
 	type settings struct {
 		Config  `yaml:",inline"`

@@ -115,8 +115,8 @@ func (s *Store) fetchFrom(
 	return publish()
 }
 
-// readAnswer is like readResponse for a request that stores nothing on the peer. The error of a download thus matches
-// ErrFull only if this store is full, whatever the peer says.
+// readAnswer is like readResponse for a download, which stores nothing on the peer. It never reports ErrFull, whatever
+// the peer says, so that this error from a download always means that the local store is full.
 func readAnswer(c io.Reader, a *response) error {
 	err := readResponse(c, a)
 	if errors.Is(err, ErrFull) {
@@ -125,7 +125,8 @@ func readAnswer(c io.Reader, a *response) error {
 	return err
 }
 
-// receiveAnswer reads the answer to a get. Unless it fails, the caller must call publish.
+// receiveAnswer reads the peer's answer to a get. If it succeeds, the caller must call publish to add the blob to the
+// store.
 func (s *Store) receiveAnswer(c *timeoutConn, o offer, progress func(int64)) (publish func() error, _ error) {
 	var a response
 	if err := readAnswer(c, &a); err != nil {

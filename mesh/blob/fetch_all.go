@@ -22,7 +22,7 @@ func (s *Store) FetchAll(ctx context.Context, blobs []record.Blob, progress func
 	total := &totalProgress{report: progress, each: map[record.Ref]int64{}}
 	var missing []record.Blob
 	for _, b := range blobs {
-		if s.Has(b.Ref) { // These count, so that the total of a repeated call goes on from that of the last one.
+		if s.Has(b.Ref) { // Count stored blobs too, so that progress resumes when a call is repeated.
 			total.set(b.Ref, int64(b.Size))
 		} else {
 			missing = append(missing, b)
@@ -44,8 +44,8 @@ func (s *Store) FetchAll(ctx context.Context, blobs []record.Blob, progress func
 	return fetches.Wait()
 }
 
-// prefetch gets as many blobs as it can in batches. It fails only if the holder is unreachable, because Fetch works
-// with an older holder, resumes a broken transfer, and reports any other error.
+// prefetch downloads as many blobs as it can in batches. It fails only if the holder is unreachable. Any other failure
+// is left to the Fetch of each blob that follows, which also works with an older holder and resumes a broken transfer.
 func (s *Store) prefetch(ctx context.Context, blobs []record.Blob, total *totalProgress, from record.NodeID) error {
 	if len(blobs) < 2 {
 		return nil
@@ -122,7 +122,7 @@ type totalProgress struct {
 	sum  int64
 }
 
-// set needs the lock once a transfer has begun.
+// set records that n bytes of a blob have arrived. Once any transfer has begun, the caller must hold the lock.
 func (t *totalProgress) set(ref record.Ref, n int64) {
 	t.sum += n - t.each[ref]
 	t.each[ref] = n

@@ -15,7 +15,8 @@ type publisher struct {
 	failure atomic.Pointer[error]
 }
 
-// start always calls publish, in the background. It returns the first error so far.
+// start runs publish in the background, after waiting if maxPublishing calls are running. It does so even after an
+// earlier failure, and returns the first error so far.
 func (p *publisher) start(publish func() error) error {
 	if p.slots == nil {
 		p.slots = make(chan struct{}, maxPublishing)

@@ -187,7 +187,7 @@ func (r *Reader) verify(b []byte, i int64) error {
 	return nil
 }
 
-// checksumBytes is the size of the blocks that PutForReading checksums. It is that of a sandbox's reads.
+// checksumBytes is the size of the blocks that PutForReading checksums. It equals the size of a sandbox's reads.
 const checksumBytes = 256 << 10
 
 func appendChecksums(sums []uint32, b []byte) []uint32 {

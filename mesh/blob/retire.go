@@ -6,13 +6,13 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// retireGrace is how long a retired blob stays after its last use. A reader that has just learnt its name still finds
-// it.
+// retireGrace is how long a retired blob stays after its last use, so that a reader that has just learnt its hash still
+// finds it.
 const retireGrace = 2 * time.Minute
 
-// Retire says that nothing will need some blobs again, so that they take no space until the store is full. They are
-// the first to be evicted, and Sweep soon deletes them, unless they are pinned, held or have just been opened. The
-// store forgets this when it is closed.
+// Retire marks blobs that nothing will need again, so that they do not linger until the store is full. They are the
+// first to be evicted, and Sweep soon deletes them, unless they are pinned, held or have just been opened. The marks
+// are lost when the store is closed.
 func (s *Store) Retire(refs ...record.Ref) { s.RetireAfter(0, refs...) }
 
 // RetireAfter is like Retire for blobs that may still be needed for some time.
@@ -29,8 +29,8 @@ func (s *Store) RetireAfter(needed time.Duration, refs ...record.Ref) {
 	}
 }
 
-// Discard deletes blobs as soon as nothing holds them, unless they are pinned then. It suits data that is replaced
-// faster than Sweep runs, and whose users all hold it. The store forgets this when it is closed.
+// Discard deletes blobs as soon as their last hold ends, unless they are pinned by then. It suits data that is replaced
+// faster than Sweep runs, and whose users all call Hold. Pending discards are lost when the store is closed.
 func (s *Store) Discard(refs ...record.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -120,7 +120,8 @@ func receiveLeaves(c io.Reader, ref record.Ref, size int64) ([]leaf, error) {
 	return leaves, nil
 }
 
-// receiveLarge reads what send has written. Unless it fails, the caller must call publish, which waits for the disk.
+// receiveLarge reads a large blob as send has written it. If it succeeds, the caller must call publish, which syncs the
+// blob to disk and adds it to the store.
 func (s *Store) receiveLarge(c io.Reader, o offer, progress func(int64)) (publish func() error, err error) {
 	leaves, err := receiveLeaves(c, o.Ref, o.Size)
 	if err != nil {

@@ -99,8 +99,8 @@ func (d *blobWriter) add(b []byte) error {
 	return d.write(b)
 }
 
-// addAll adds the first n bytes of buf, and then the contents of r. It stores each group while it reads the next,
-// because a writer at the other end of a pipe could not work meanwhile.
+// addAll writes the first n bytes of buf, and then the contents of r. It stores each group of bytes concurrently with
+// reading the next, because r may be a pipe whose writer would otherwise be blocked meanwhile.
 func (d *blobWriter) addAll(ctx context.Context, r io.Reader, buf *[groupBytes]byte, n int) error {
 	other := d.s.buffers.Get().(*[groupBytes]byte)
 	defer d.s.buffers.Put(other)

@@ -122,7 +122,8 @@ func (h *exportHost) stage(
 	spec.Resume, spec.Export = h.files.Register(s.Blob), true
 	spec.Limits.Wall, spec.Limits.Fuel = 0, 0 // The task may have used up both.
 	if job.Terms.IsDurable() {
-		// A service's state may outgrow what was foreseen, and its snapshot leaves out pages of zeros.
+		// The outputs may be several times the snapshot's size, because a snapshot leaves out pages of zeros. A
+		// service's state may also have outgrown the job's limit.
 		const zerosFactor = 4
 		spec.Limits.Output = max(spec.Limits.Output, zerosFactor*s.Blob.Size)
 	}

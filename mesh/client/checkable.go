@@ -10,8 +10,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// askCheckable asks a gateway whether some machine could check a request's tasks. The request's features must have been
-// chosen. Below record.LevelDelivery only the room for its messages is examined.
+// askCheckable asks a gateway whether some machine could check a request's tasks, which means recomputing them. The
+// request's features must have been chosen. Below record.LevelDelivery, it only finds out whether the storage quota has
+// room for the messages that the tasks exchange.
 func (c *Client) askCheckable(
 	ctx context.Context, r Request, body record.Body, wait bool,
 ) (rep wire.CheckableReply, _ error) {
@@ -31,7 +32,8 @@ func (c *Client) askCheckable(
 	if level, err := c.Level(ctx); err != nil || level < record.LevelDelivery {
 		return rep, err
 	}
-	// An inexact trace holds the results, so a provider's word would not verify it.
+	// Only the gateway can check inexact math. Its trace contains the results, so another provider could confirm them
+	// without doing the work.
 	gatewayOnly := r.Overflow < 0 || r.Verify && asksForInexactMath(r.Args)
 	q := wire.CheckableRequest{Job: preflightRequest(quote, body, wait), GatewayOnly: gatewayOnly}
 	return wire.CallAny(ctx, c.picker, ids, wire.Checkable, q)
@@ -43,11 +45,12 @@ func (r Request) declaresSize() bool {
 	return r.Exchanged > 0 || wire.DeclaresSize(record.Job{Needs: r.Needs, Limits: r.Limits})
 }
 
-// mayExceedCheckers reports whether only a gateway can tell that a request's tasks have a checker.
+// mayExceedCheckers reports whether a request's tasks might be too large to check, so that a gateway must be asked.
 func (r Request) mayExceedCheckers() bool { return r.declaresSize() || sniff.UsesDevice(r.Module) }
 
-// chooseChecks opts a request out of checks that no machine could make, so that its provider's pay does not wait for
-// them, and calls its Unchecked function. It refuses such a request if it has Verify.
+// chooseChecks marks a request as unchecked if no machine could check its tasks, so that its provider's pay does not
+// wait for a check that never comes. It reports that through r.Unchecked, and returns an error instead if r.Verify is
+// set.
 func (c *Client) chooseChecks(ctx context.Context, r *Request, body record.Body) error {
 	if r.uncheckable || !r.declaresSize() && (r.Unchecked == nil || !r.mayExceedCheckers()) {
 		return nil
@@ -59,7 +62,8 @@ func (c *Client) chooseChecks(ctx context.Context, r *Request, body record.Body)
 	if r.Verify && rep.No {
 		return rep.VerifyError()
 	}
-	// The gateway may keep more messages than it can promise, and a free check need not be certain.
+	// A lack of quota for the messages does not turn checks off. The gateway may well keep more than it can promise,
+	// and a check that the tenant does not pay for need not be certain.
 	r.uncheckable = rep.No && rep.Why != whyNoRoom
 	if rep.Why != "" && r.Unchecked != nil {
 		r.Unchecked(rep.Why, r.uncheckable)
@@ -100,8 +104,8 @@ func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body
 	return err
 }
 
-// servesInParts reports whether a service can be checked without repeating its whole session. A module can verify its
-// responses only on one device, and the bundled chat module only if it holds the whole model.
+// servesInParts reports whether a service's responses can be checked individually, without repeating its whole session.
+// That needs the module to run on one device, and the bundled chat module must also hold the whole model.
 func (r Request) servesInParts() bool {
 	isStage := slices.ContainsFunc(r.Args, func(arg string) bool {
 		name, _, _ := strings.Cut(arg, "=")

@@ -86,7 +86,8 @@ type CheckReport struct {
 type JobChecks struct {
 	Verdicts []CheckReport       // oldest first
 	Drawn    map[record.Ref]bool // leases that were drawn for a check
-	// Open lists the leases that were drawn from record.LevelDelivery on and have no verdict, oldest first.
+	// Open lists the leases that were selected for a check and have no verdict yet, oldest first. It includes only
+	// those from record.LevelDelivery on.
 	Open []wire.OpenDraw
 }
 
@@ -123,7 +124,7 @@ func (c *Client) Checks(ctx context.Context, job record.Ref) (JobChecks, error) 
 	return all, c.addRefunds(ctx, job, all.Verdicts)
 }
 
-// addOpenDraws looks up those of the drawn receipts that have no verdict.
+// addOpenDraws sets all.Open from the receipts that were selected for a check, leaving out those that have a verdict.
 func (c *Client) addOpenDraws(ctx context.Context, all *JobChecks, drawn []record.Signed[record.Receipt]) (err error) {
 	judged := map[record.Ref]bool{}
 	for _, r := range all.Verdicts {

@@ -1,6 +1,14 @@
 // Package client is the Go SDK of a mesh. It submits and watches jobs, fetches their results and verifies charges.
 //
 // It does not depend on Pebble or wazero. A Client is safe for concurrent use.
+//
+// # Terms
+//
+//   - A check recomputes a task, on a machine that is called a checker. A lease is drawn if it is selected for one.
+//   - A service is a job that answers calls. A durable service resumes from a snapshot if it loses its provider.
+//   - An envelope holds a small message of a durable service, or the digest of a large one, which travels separately.
+//   - The hub is Hugging Face, or a mirror of it.
+//   - A team is a mesh of invited members, in which nothing costs anything. Any other mesh is a market.
 package client
 
 import (

@@ -78,7 +78,8 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 		}
 		at = blob.Decrypt(r, [32]byte(b.Key))
 	}
-	// A read of a whole group of the blob is verified in place. A file's ReadFrom would use its own small buffer.
+	// The blob store verifies data in groups of this size, and needs no copy if a read covers a whole group. A file's
+	// ReadFrom would read through its own small buffer instead.
 	const groupBytes = 1 << 20
 	rest := io.NewSectionReader(at, int64(from), int64(b.Size-from))
 	_, err = io.CopyBuffer(struct{ io.Writer }{w}, rest, make([]byte, min(b.Size-from, groupBytes)))

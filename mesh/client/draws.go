@@ -7,7 +7,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// OpenDraws returns a provider's leases whose pay waits for their delivery or their check, oldest first.
+// OpenDraws returns a provider's leases that were drawn, or selected for a check, and whose pay still waits for the
+// provider's evidence or for the verdict. The oldest comes first.
 func (c *Client) OpenDraws(ctx context.Context, provider record.NodeID) ([]wire.OpenDraw, error) {
 	return wire.OpenDrawsOf(ctx, c.keepers, provider, false)
 }
@@ -17,8 +18,8 @@ func (c *Client) Undelivered(ctx context.Context, provider record.NodeID) ([]wir
 	return wire.OpenDrawsOf(ctx, c.keepers, provider, true)
 }
 
-// MayOweDelivery reports whether a provider has an undelivered lease, or a recent one that has yet to be settled and so
-// may still be drawn.
+// MayOweDelivery reports whether a provider may still have to upload evidence for a check. That is so if it has an
+// undelivered lease, or a recent lease that has not been settled and so may still be selected for a check.
 func (c *Client) MayOweDelivery(ctx context.Context, provider record.NodeID) (bool, error) {
 	const recentEntries = 256
 	hasEnded := map[record.Ref]bool{}
@@ -38,8 +39,9 @@ func (c *Client) MayOweDelivery(ctx context.Context, provider record.NodeID) (bo
 	return len(undelivered) > 0, err
 }
 
-// EndAbandonedDraws records the default verdict on each of a job's drawn leases that its gateways have left without
-// one for too long, and returns their number. That refunds undelivered work, and needs no gateway.
+// EndAbandonedDraws ends the checks of a job that its gateways have left without a verdict for too long, and returns
+// their number. It records the default verdict, which refunds work whose evidence was never delivered. It needs no
+// gateway.
 func (c *Client) EndAbandonedDraws(ctx context.Context, job record.Ref) (ended int, _ error) {
 	found, err := c.Checks(ctx, job)
 	if err != nil {

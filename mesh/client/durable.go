@@ -22,7 +22,8 @@ const MaxDurableMessage = trace.MaxMessage
 // IsDurable reports whether a module is a durable service, which it is if its entry point is serve.
 func IsDurable(module []byte) bool { return sniff.ExportsServe(module) }
 
-// chooseDurability makes the job of a durable module a service on exact devices, whose replies can be repeated.
+// chooseDurability adapts a request whose module is a durable service. The job becomes a service that needs bit-exact
+// devices, so that another provider gives the same replies when calls are repeated after a failure.
 func (c *Client) chooseDurability(ctx context.Context, r *Request) error {
 	if !IsDurable(r.Module) {
 		return nil
@@ -50,7 +51,8 @@ func (c *Client) chooseDurability(ctx context.Context, r *Request) error {
 	return nil
 }
 
-// checkRequestSize refuses a request before it has a number, because a later refusal would end the caller's session.
+// checkRequestSize refuses an oversized request before it gets a call number. Once it had one, a refusal would leave a
+// gap in the order of calls, and end the caller's session.
 func checkRequestSize(data []byte) error {
 	if len(data) <= MaxDurableMessage {
 		return nil
@@ -66,7 +68,7 @@ func (c *Client) callDurable(ctx context.Context, job record.Ref, in *inbox, dat
 	return c.callerOf(job, in).Call(ctx, data)
 }
 
-// A PendingCall is a call that has its place in a service's order.
+// A PendingCall is a call that has been started, so that its position in the service's order of calls is fixed.
 type PendingCall struct {
 	wait func() ([]byte, error)
 }
@@ -108,7 +110,7 @@ func (c *Client) callerOf(job record.Ref, in *inbox) *ordered.Caller {
 			return c.sendInOrder(ctx, in, a)
 		}
 		t.callers[job] = ordered.NewCaller(send)
-		if t.closed { // Such a caller has no goroutine to wait for.
+		if t.closed { // A closed caller never starts a goroutine, so nobody need wait for it.
 			t.callers[job].Close()
 		}
 	}
@@ -116,7 +118,8 @@ func (c *Client) callerOf(job record.Ref, in *inbox) *ordered.Caller {
 }
 
 // NextCall returns the number that a durable service's next call will have. It also reports whether the service has
-// lost a provider and has had no call since, in which case it lacks any later calls that their caller did not repeat.
+// resumed from a snapshot after losing its provider, and has had no call since. In that case, any calls from that
+// number on that were made earlier are lost, unless their caller repeats them.
 func (c *Client) NextCall(ctx context.Context, job record.Ref) (number uint64, resumed bool, _ error) {
 	rep, err := callJobGateway(ctx, c, job, wire.CallInOrder, wire.OrderedCall{Job: job})
 	return rep.Next, rep.Resumed, err

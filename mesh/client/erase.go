@@ -54,8 +54,9 @@ func (c *Client) Erase(ctx context.Context, job record.Ref, terms record.Job) (E
 	return result, nil
 }
 
-// hasDeferred reports whether a gateway's reply says that it will erase the job after a verdict. Below
-// record.LevelDelivery, a gateway lists itself only as one of the job's providers.
+// hasDeferred reports whether a gateway's reply says that it keeps the job's data for a check, and will erase it after
+// the verdict. A gateway says so by listing itself as pending. Below record.LevelDelivery, that only means that its
+// node was one of the job's providers.
 func (c *Client) hasDeferred(ctx context.Context, gateway record.NodeID, rep wire.EraseReply) bool {
 	if !slices.Contains(rep.Pending, gateway) {
 		return false

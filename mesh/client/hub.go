@@ -16,7 +16,8 @@ type HubSource struct {
 	Excerpt wire.Excerpt
 }
 
-// noteHubSource adds a blob to the requests that precede the upload.
+// noteHubSource records that a blob can be made from a file on Hugging Face, so that the gateway is asked to fetch it
+// before the upload starts.
 func (u *uploader) noteHubSource(source *HubSource, b record.Blob) {
 	if source == nil || b.Size < wire.MinHubBlob {
 		return
@@ -40,7 +41,8 @@ func sizeOfParts(requests ...wire.HubRequest) (n int64) {
 	return n
 }
 
-// fetchFromHub has a gateway fetch what it can. It asks each gateway once, because an upload is often resumed.
+// fetchFromHub asks a gateway to download the noted blobs from Hugging Face, which saves uploading them. It asks each
+// gateway only once, although an upload is often resumed.
 func (u *uploader) fetchFromHub(ctx context.Context, gateway record.NodeID) {
 	if slices.Contains(u.askedForHub, gateway) {
 		return

@@ -9,10 +9,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// KernelVersion returns the version of the kernel table that a job of the module would get. That is the one that the
-// module asks for, as far as the mesh's feature level allows. At a lower level, a gateway or keeper might lack the
-// kernels, and would take an honest result for a wrong one. A module with own kernels cannot do without them, so it
-// gets an error there.
+// KernelVersion returns the version of the table of built-in kernels that a job of the module would get. It is the
+// version that the module asks for, capped by the mesh's feature level. Without the cap, a gateway or keeper might lack
+// some kernels, and would take an honest result for a wrong one. A module that brings its own kernels cannot run with
+// an older table, so it gets an error instead.
 func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Version, error) {
 	requested := kernel.RequestedVersion(module)
 	if requested == kernel.BaseVersion {
@@ -38,8 +38,9 @@ func (c *Client) HasDeviceRequests(ctx context.Context, r Request) (bool, error)
 	return err == nil && level >= record.LevelState, err
 }
 
-// chooseKernels sets the request's version of the kernel table, whether it has device requests, is durable, and needs
-// an exact device. It drops the class of kernels in a mesh that does not rank devices by class.
+// chooseKernels derives a request's needs from its module: the version of the kernel table, and whether the module
+// makes device requests, is a durable service, or needs a bit-exact device. It clears the job's class of kernels if the
+// mesh does not rank devices by class.
 func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 	if err := c.chooseDurability(ctx, r); err != nil {
 		return err

@@ -89,12 +89,14 @@ const (
 	nearEnough record.Millis = 20
 )
 
-// placeNearCaller returns the request of a durable service with the client's round trips, unless it says where to run.
-// The round trips are only a preference, so any failure leaves the request as it was.
+// placeNearCaller makes a durable service prefer providers near the client, by adding the client's measured round trips
+// to the request. It does nothing if the request already says where to run. The round trips are only a preference, so
+// any failure leaves the request as it was.
 //
-// In a market, the penalty for distance counts against the job's price limit. The weight of NearMe would thus exclude a
-// provider that joins later and asks half of that limit, so the auction keeps its ordinary weight there. That weight
-// is small for a listed provider, so only the nearest are listed, and the others get its maximum.
+// In a market, the penalty for distance counts against the job's price limit. NearMe's heavy penalty would thus exclude
+// a provider that joins later, even if it asks only half of that limit. A market therefore uses the auction's ordinary,
+// mild penalty. To make that count, only the nearest providers are listed, because an unlisted provider gets the
+// maximum penalty.
 func (c *Client) placeNearCaller(ctx context.Context, r Request) Request {
 	n, anywhere := r.Needs, record.NodeID{}
 	isPlaced := r.Nearby != nil || n.Node != anywhere || n.Near != anywhere || n.MaxRTT > 0 || n.Region != ""

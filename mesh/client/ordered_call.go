@@ -16,14 +16,15 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// An orderedPath is the way that one attempt at a durable service's call takes, together with its large messages.
+// An orderedPath is the route of one attempt at a durable service's call and of its large messages: directly to the
+// provider, or through the gateway.
 type orderedPath struct {
 	*Client
 	inbox  *inbox
 	direct *directCall // nil for the way through the gateway
 }
 
-// sendInOrder is an ordered.SendFunc. It uses a link if there is one.
+// sendInOrder implements ordered.SendFunc. It uses a direct connection to the provider if there is one.
 func (c *Client) sendInOrder(
 	ctx context.Context, in *inbox, a ordered.Attempt,
 ) (rep wire.OrderedReply, message []byte, err error) {
@@ -45,8 +46,8 @@ func (c *Client) sendInOrder(
 	return rep, message, err
 }
 
-// exchange sends a call and verifies its reply. A large request goes beside the call, so that a refusal ends the
-// upload.
+// exchange sends a call and verifies its reply. A large request is uploaded on a separate stream at the same time, so
+// that a refusal of the call can end the upload.
 func (p orderedPath) exchange(ctx context.Context, a ordered.Attempt) (wire.OrderedReply, error) {
 	if a.Large == nil {
 		return p.call(ctx, a.OrderedCall)
@@ -67,6 +68,8 @@ func (p orderedPath) exchange(ctx context.Context, a ordered.Attempt) (wire.Orde
 	return rep, err
 }
 
+// call sends a call along the path. If the job's replies are signed, it verifies the provider's signature, and keeps it
+// for the report to the gateways.
 func (p orderedPath) call(ctx context.Context, q wire.OrderedCall) (rep wire.OrderedReply, err error) {
 	var route *wire.Route
 	if p.direct == nil {
@@ -92,7 +95,7 @@ func (p orderedPath) callProvider(ctx context.Context, q wire.OrderedCall) (rep 
 		}
 	}
 	rep, err = wire.Call(ctx, p.direct.link, p.direct.route.Node, wire.ServeInOrder, q)
-	rep.Saved = 0 // A provider's word must not make the caller forget a call.
+	rep.Saved = 0 // Only a gateway can say that a call is saved and may be forgotten.
 	return rep, err
 }
 

@@ -100,7 +100,7 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 	return f, nil
 }
 
-// preflightRequest leaves out the keys of the blobs.
+// preflightRequest builds the request that asks a gateway whether it would accept a job. It leaves out the blobs' keys.
 func preflightRequest(quote wire.QuoteRequest, body record.Body, wait bool) wire.PreflightRequest {
 	q := wire.PreflightRequest{Quote: quote, Wait: wait}
 	for _, b := range body.Blobs() {

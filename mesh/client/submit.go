@@ -93,15 +93,15 @@ type Request struct {
 	NoHub bool
 	// HubFailed, if not nil, is called with the reason why such inputs are uploaded although the gateway has a hub.
 	HubFailed func(error)
-	// Unchecked, if not nil, is called before the upload if the mesh may lack a checker for the job's tasks. The flag
-	// says that it does, so that the job is submitted without checks.
+	// Unchecked, if not nil, is called before the upload if the mesh may have no machine that can check the job's
+	// tasks. If isCertain is set, the mesh surely has none, and the job is submitted without checks.
 	Unchecked func(why string, isCertain bool)
 
 	secret   []byte // replaces the tenant's secret for a job without retention
 	hashOnly bool   // nothing will be uploaded, so even a file that exceeds the quota is hashed
 
 	uncheckable bool // no machine could check the tasks
-	// The isNearbyMild field gives Nearby the auction's ordinary weight for distance.
+	// isNearbyMild makes the auction weigh Nearby with its ordinary, mild penalty for distance.
 	isNearbyMild bool
 }
 
@@ -364,7 +364,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	}
 }
 
-// budget returns the job's maximum price and maximum total. Both are zero in a team, which meets any limit.
+// budget returns the job's maximum price and maximum total. In a team both are zero, since everything there is free.
 func (r Request) budget(p record.Params) (price, total record.Amount) {
 	if p.Team {
 		return 0, 0

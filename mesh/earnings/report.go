@@ -82,7 +82,8 @@ func earliest(list []sales.Sale, now record.Millis) record.Millis {
 	return now
 }
 
-// The classifier function returns class for these sales. The length of a renewed lease is that of its whole run.
+// classifier returns a function that gives the class of each of these sales. A renewed lease is classified by the
+// length of its whole run.
 func classifier(list []sales.Sale) func(sales.Sale) string {
 	lengths := map[record.Ref]record.Millis{}
 	for _, s := range list {

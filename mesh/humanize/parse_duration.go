@@ -34,6 +34,8 @@ func ParseDuration(text string) (time.Duration, error) {
 	return d, nil
 }
 
+// parseDuration implements ParseDuration. It rejects the ambiguous forms: 1:30, a number without a unit, and the unit
+// M.
 func parseDuration(s string) (time.Duration, error) {
 	if d, err := time.ParseDuration(s); err == nil {
 		return d, nil

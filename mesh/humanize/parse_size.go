@@ -28,6 +28,7 @@ func ParseSize(text string) (uint64, error) {
 	return uint64(n), nil
 }
 
+// parseSize returns the bytes in a number of some unit.
 func parseSize(number, unit string) (int64, error) {
 	parts := sizeUnit.FindStringSubmatch(strings.ToLower(unit))
 	if parts == nil {
@@ -53,6 +54,8 @@ func ParseRate(text string) (uint64, error) {
 	return uint64(n), nil
 }
 
+// parseRate returns the bytes per second in a number of some unit. If the unit does not tell bits from bytes, the error
+// gives both readings.
 func parseRate(number, unit string) (int64, error) {
 	parts := rateUnit.FindStringSubmatch(unit)
 	if parts == nil {

@@ -50,6 +50,7 @@ func ParseTime(text string, now time.Time, dir Direction) (time.Time, error) {
 	return at, nil
 }
 
+// parseTime implements ParseTime. Its errors give only the reason.
 func parseTime(text string, now time.Time, dir Direction) (time.Time, error) {
 	s := normalise(text)
 	if s == "NOW" {

@@ -7,6 +7,14 @@
 //
 // All arithmetic uses integers (µcredits, milliseconds, ppm and nanoseconds of work) and rounds down after a 128-bit
 // product, so equal inputs give equal awards on every machine.
+//
+// # Terms
+//
+//   - A task's ceiling is the highest rate that it may pay. A device's ask is the lowest that its owner accepts.
+//   - A Reason is why a device cannot take a task. It is lasting if waiting does not remove it.
+//   - A census collects those reasons over all devices, to explain why nothing matches.
+//   - A remedy is a change of the job's flags after which some node would fit.
+//   - A team is a mesh of invited members, in which nothing costs anything.
 package market
 
 import (

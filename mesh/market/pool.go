@@ -83,7 +83,7 @@ func (e *NoMatchError) adviseForPool(size, fit int) {
 	}
 }
 
-// SmallerPool returns the flags for a pool that only some nodes fit, of which there is at least one.
+// SmallerPool returns the flags that shrink a pool to the number of nodes that fit, which must be at least one.
 func SmallerPool(fit int) string {
 	if fit == 1 {
 		return "without --pool"

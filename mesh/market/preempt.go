@@ -138,8 +138,8 @@ func inPreemptionOrder(now record.Millis, runs []Run) []Run {
 	})
 }
 
-// findRoom returns the index of the run whose end would free a slot on one of the devices, or -1. A run that is already
-// leaving comes before the first eligible one.
+// findRoom returns the index of a run whose end would free a slot on one of the devices, or -1. It prefers a run that
+// is already being preempted, and otherwise takes the first eligible one.
 func findRoom(runs []Run, devices map[record.NodeID]record.DeviceSet, isEligible func(Run) bool) int {
 	helps := func(r Run) bool { return devices[r.Node]&cmp.Or(r.Devices, record.FirstDevice) != 0 }
 	if i := slices.IndexFunc(runs, func(r Run) bool { return r.Leaving && helps(r) }); i >= 0 {

@@ -59,10 +59,10 @@ func (t *Task) highestAsk(d record.Device, top, penalty record.Amount) record.Am
 const fixedReasons = reasonSet(1<<WrongNode | 1<<WrongRegion | 1<<WrongTier | 1<<WrongModel | 1<<TooSmall |
 	1<<Simulated | 1<<NotListed)
 
-// highestRate bounds the rate of any lease for t on the given devices, whichever of them bid, and however their
-// penalties change. A winner without competitors is paid at most the tier's part of the ceiling, or else its ask. The
-// ask is taken at the advertised speed, because a node need not bid with its speed for the task's class. A device
-// without a benchmark may yet come to ask anything up to the ceiling.
+// highestRate returns an upper bound for the rate of any lease for t on the given devices, whichever of them bid, and
+// however their penalties change. A winner without competitors is paid its tier's share of the ceiling, or its own ask
+// if that is higher. The ask is converted to a rate at the advertised speed, because a node need not bid with its speed
+// for the task's class. A device that has no benchmark yet counts even if it is too expensive now.
 func (t *Task) highestRate(all []Candidate, now record.Millis, p record.Params) record.Amount {
 	ceiling := t.ceiling(p.Reserve)
 	most := t.discount(ceiling)

@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// A remedy is a set of changes to a job's flags, and the task that results from them. It is searched for one device at
-// a time, so it exists whenever some flags make a node fit.
+// A remedy is a set of changes to a job's flags, and the task that results from them. The search tries to fit one node
+// at a time, so it finds a remedy whenever some choice of flags makes any node fit.
 type remedy struct {
 	task    Task
 	changes map[Reason]string // the flags that remove each reason, or "without --flag"
@@ -140,7 +140,7 @@ func (n *census) remove(x *remedy, r Reason, c *Candidate) bool {
 	return true
 }
 
-// set records the flag for a reason. Without a value, the flag is to be left out.
+// set records the change of a flag that removes a reason. If hasValue is false, the change is to leave the flag out.
 func (x *remedy) set(r Reason, flag, value string, hasValue bool) {
 	x.changes[r] = "without " + flag
 	if hasValue {
@@ -163,7 +163,9 @@ func (x *remedy) setVRAM(bytes uint64) {
 	x.set(TooSmall, "--min-vram", humanize.SizeFlag(bytes), bytes > 0)
 }
 
-// allowDistance never names one of the tenant's own round trips, because the gateway stores a job's error.
+// allowDistance raises or removes --max-rtt so that the device is near enough. If the tenant has measured the round
+// trips itself, it removes the flag instead of naming a value, because the gateway stores a job's error and must not
+// store those measurements.
 func (x *remedy) allowDistance(c *Candidate) {
 	t := &x.task
 	t.Terms.Needs.MaxRTT = 0
@@ -176,7 +178,7 @@ func (x *remedy) allowDistance(c *Candidate) {
 	x.set(TooFar, "--max-rtt", fmt.Sprintf("%dms", c.RTT), t.Terms.Needs.MaxRTT > 0)
 }
 
-// avoidDoubt makes the job independent of a claim that no test supports.
+// avoidDoubt changes the job so that it no longer depends on something that the device advertises but no test confirms.
 func (x *remedy) avoidDoubt(c *Candidate) bool {
 	switch e, need := c.Evidence, x.task.Terms.Needs; {
 	case e.Excluded():
@@ -191,6 +193,8 @@ func (x *remedy) avoidDoubt(c *Candidate) bool {
 	return true
 }
 
+// lowerTrust relaxes the job's --badge, --isolation or --provider, whichever causes the reason r, to what the device
+// meets. It reports false if no flag is the cause.
 func (x *remedy) lowerTrust(r Reason, c *Candidate) bool {
 	need := &x.task.Terms.Needs
 	if need.Trust == nil || r == LacksBadge && need.Trust.Badge <= c.Evidence.Badge { // The tier requires the badge.
@@ -263,7 +267,7 @@ func (n *census) withTimeout(t Task, limit record.Millis) Task {
 	return t
 }
 
-// setTimeout takes a task from withTimeout.
+// setTimeout makes t, a result of withTimeout, the remedy's task, and records the change of the flag.
 func (x *remedy) setTimeout(t Task) {
 	x.task = t
 	x.set(NoWindow, "--timeout", fmt.Sprintf("%dm", t.Terms.Limits.Wall/uint64(minute)), true)

@@ -12,10 +12,11 @@ import (
 // there: the order of equal bids, and two more reasons to preempt a run.
 
 const (
-	// ownerPatience is how long an owner's task waits before it preempts a run on the owner's node, in ms. It outlasts
-	// the brief refusals of a node that is not full.
+	// ownerPatience is how long a task waits for its tenant's own node before it preempts another member's run there,
+	// in ms. A node that is not full may refuse briefly, and this wait outlasts such refusals.
 	ownerPatience = 3_000
-	// rttPerDelay is the round trip, in ms, that a job which prefers nearby nodes weighs like a halving of speed.
+	// rttPerDelay is the round trip, in ms, that counts as much as a halving of speed, for a job that prefers nearby
+	// nodes.
 	rttPerDelay = 10
 	// unknownRTT stands in for a round trip that has not been measured, in ms.
 	unknownRTT = 50
@@ -23,8 +24,9 @@ const (
 	sqrt2 = 1_414_214
 )
 
-// setDelays ranks a team's bids by how long their tasks would take. A delay counts the halvings from the fastest
-// device's speed, so devices of similar speed tie and are used in turn. The tasks that one device wins share its speed.
+// setDelays ranks a team's bids by how long their tasks would take. A bid's delay is the rounded binary logarithm of
+// its slowdown against the fastest device, so devices of similar speed tie and are used in turn. Each further bid of
+// one device counts as slower, because its tasks would share that device.
 func (a *auction) setDelays() {
 	var fastest uint64
 	for _, r := range a.ranked {
@@ -71,8 +73,9 @@ func (b *Book) noteOwnerWait(now record.Millis, job record.Ref, tasks []Task, he
 	b.ownerWaits[job] = w
 }
 
-// preemptForOwners selects a run of another member for each task that waits for its tenant's own nodes. It returns
-// these runs, and those on whose slots no owner counts. Only its job's limit on preemptions protects a run.
+// preemptForOwners selects another member's run to preempt for each task that waits for its tenant's own nodes. It
+// returns the victims, and the remaining runs, whose slots no owner is waiting for. A run is spared only if its job has
+// reached its limit on preemptions.
 func (b *Book) preemptForOwners(now record.Millis, runs []Run) (victims, rest []Run) {
 	rest = inPreemptionOrder(now, runs)
 	for job, w := range b.ownerWaits {
@@ -94,9 +97,9 @@ func (b *Book) preemptForOwners(now record.Millis, runs []Run) (victims, rest []
 	return victims, rest
 }
 
-// exceedsFairShare reports whether r should give its slot to a task of the same tier, given each tenant's slots. Its
-// tenant must keep at least as many slots as the other then has, so the two never take turns. Only a run with a
-// snapshot qualifies, because it loses no work.
+// exceedsFairShare reports whether the run r should give its slot to the task t of the same tier, given how many slots
+// each tenant holds. Afterwards r's tenant must still have at least as many as t's, so that the two never preempt each
+// other back and forth. Only a run with a snapshot qualifies, because it loses no work.
 func (r Run) exceedsFairShare(t *Task, slots map[record.NodeID]int, now record.Millis) bool {
 	return r.Tier == t.Terms.Tier && slots[r.Tenant] > slots[t.Tenant]+1 && r.Saved && r.isPreemptible(now)
 }

@@ -23,9 +23,10 @@ type Chain struct {
 	Saved uint32        // leases that have ended as record.Saved without being preempted or moved
 	Lost  uint32        // leases that have ended without a snapshot
 	Awake record.Millis // duration of the leases that have ended
-	// Recovered counts the retries that a saved lease has followed. The service may use them again.
+	// Recovered counts the retries that were used before the latest saved lease. They no longer count against the job.
 	Recovered uint32
-	// The isPaused field is set from such an end until the next lease, which continues the same attempt.
+	// isPaused is set from the end of a lease that counts in Saved until the next lease, which continues the same
+	// attempt.
 	isPaused bool
 	// Began is when the latest run began, and Idle is the waiting time for which its earlier leases have billed rent.
 	Began, Idle record.Millis
@@ -79,8 +80,8 @@ func (s *State) forgetChecked(t *Task) {
 	})
 }
 
-// Runs returns the number of the task's latest attempt as its tenant counts them, for whom neither a renewal nor
-// waking from sleep is a new one.
+// Runs returns the number of the task's latest attempt as shown to its tenant. A renewal, or waking from sleep, takes a
+// new lease but does not count as a new attempt.
 func (t Task) Runs() uint32 {
 	runs := t.Attempt - t.Chain.Saved
 	if t.Chain.isPaused {
@@ -115,7 +116,8 @@ func (s *State) HasOverslept(now record.Millis) bool {
 	return s.IsAsleep() && now > s.Tasks[0].Since+s.Job.Value.Retention
 }
 
-// RenewalReserve returns the reserve of the lease that renews a service's running one, which is about to be settled.
+// RenewalReserve returns the credits to set aside for the lease that renews a service's running lease, given that the
+// running one is about to be settled with the given pay.
 func (s *State) RenewalReserve(pay record.Amount, drawn bool) record.Amount {
 	t := s.Tasks[0]
 	after := State{Job: s.Job, Free: s.Free + t.Reserve - min(pay, t.Reserve)}

@@ -65,8 +65,9 @@ func (s *State) awaitsCheck(now record.Millis) bool {
 	})
 }
 
-// awaitsEarlierCheck reports whether a finished task has ended like a service, and an earlier attempt has no verdict.
-// The check of any other result covers all that the tenant gets.
+// awaitsEarlierCheck reports whether a task has ended at its time limit, as a service does, while an earlier attempt
+// still awaits its check. A service's earlier responses have reached the tenant, whereas any other task's final result
+// replaces those of its earlier attempts.
 func (t Task) awaitsEarlierCheck() bool {
 	return t.Receipt.Value.End == record.TimedOut &&
 		slices.ContainsFunc(t.Interim, func(x Settlement) bool { return x.Drawn })
@@ -94,7 +95,8 @@ func (s *State) spendable() record.Amount {
 	return (s.Free - min(owed, s.Free)) / 2
 }
 
-// UpTo returns the task without the interim settlements that follow a lease's. It keeps all if the lease has none.
+// UpTo returns a copy of the task without the interim settlements after that of the given lease. It keeps them all if
+// the lease has no such settlement.
 func (t Task) UpTo(lease record.Ref) Task {
 	if i := slices.IndexFunc(t.Interim, func(x Settlement) bool { return x.Receipt.Value.Lease == lease }); i >= 0 {
 		t.Interim = t.Interim[:i+1]
@@ -112,8 +114,9 @@ func (t Task) HasRejection() bool {
 	return t.Checked.Rejects() || slices.ContainsFunc(t.Interim, func(x Settlement) bool { return x.Checked.Rejects() })
 }
 
-// HoldsRefutedWork reports whether a state of the task, with the given work of ended attempts in it, descends from an
-// attempt that a check has rejected. An attempt is an ancestor if it began with less work than its successor did.
+// HoldsRefutedWork reports whether a state of the task descends from an attempt that a check has rejected. The state is
+// identified by the work of ended attempts that it contains. Going backwards, an attempt is an ancestor if it began
+// with less work than its successor did.
 func (t Task) HoldsRefutedWork(work record.Work) bool {
 	for _, x := range slices.Backward(t.Interim) {
 		var began record.Work

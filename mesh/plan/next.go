@@ -65,7 +65,8 @@ func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 // those states.
 func (s *State) over() bool { return s.cancelled || s.Closed != 0 || s.count[Failed] > 0 }
 
-// isExhausted reports whether the next lease would have no reserve, for which its provider and the ledger refuse it.
+// isExhausted reports whether the escrow has nothing left to reserve for another lease. Both the provider and the
+// ledger would refuse such a lease.
 func (s *State) isExhausted() bool { return s.Reserve() == 0 && s.Job.Value.MaxTotal > 0 }
 
 // Reserve returns how much of the job's escrow to set aside for the next lease. It divides the unallocated escrow
@@ -90,7 +91,8 @@ func (s *State) Extra() record.Amount { return s.ExtraAfter(Pending{}) }
 // ExtraAfter returns what Extra will return once the pending leases are applied.
 func (s *State) ExtraAfter(p Pending) record.Amount { return s.share(p, 1) }
 
-// share divides what the pending leases leave among the other waiting tasks and some running ones.
+// share returns an equal share of the escrow that the pending leases leave. It is divided among the tasks that still
+// wait, and the given number of running ones.
 func (s *State) share(p Pending, running int) record.Amount {
 	left := s.spendable()
 	left -= min(left, p.Reserved)

@@ -143,8 +143,8 @@ func parseHours(hours string) (*yaml.Node, error) {
 	return all, nil
 }
 
-// ambiguousEnd returns the end of a range such as 9am-5 that lacks the am or pm of the other, if it could take either.
-// A leading zero marks the 24-hour clock.
+// ambiguousEnd examines a range of hours such as 9am-5, in which only one end has am or pm. It returns the other end if
+// that could be either. A leading zero marks the 24-hour clock, and so is not ambiguous.
 func ambiguousEnd(from, until string) string {
 	if !strings.HasSuffix(from, "m") && !strings.HasSuffix(until, "m") {
 		return ""

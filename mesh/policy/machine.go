@@ -2,12 +2,13 @@ package policy
 
 import "idlemesh/ledger/record"
 
-// Tasks yield the CPU to the owner, who may then leave them next to nothing.
+// Tasks run at low priority, so a busy owner can starve them of CPU time. These durations are in ms.
 const (
-	// drainWhenStarved is how long that may last before the node starts no further task.
+	// drainWhenStarved is how long tasks may be starved before the node starts no further task.
 	drainWhenStarved record.Millis = 10_000
-	// reclaimWhenStarved is how long it may last before the tasks are given up. They outlast a long build, and end before
-	// a worker takes its CPU for hung, or a gateway their leases for stalled.
+	// reclaimWhenStarved is how long tasks may be starved before they are given up. It is longer than a typical long
+	// build, but shorter than the time after which a worker reports its CPU as hung, or a gateway the leases as
+	// stalled.
 	reclaimWhenStarved record.Millis = 240_000
 )
 
@@ -27,8 +28,8 @@ func (m HostMemory) ForSale() uint64 {
 // Spare returns the bytes that tasks can take before the owner runs short.
 func (m HostMemory) Spare() uint64 { return m.Available - min(m.Available, m.headroom()) }
 
-// headroom returns the bytes that stay available to the owner. The node starts no task below it, and ends the running
-// ones below half of it.
+// headroom returns the bytes that must stay available to the owner. If less is available, the node starts no task. If
+// less than half of it is, the node ends the running ones.
 func (m HostMemory) headroom() uint64 { return min(m.Total/10, 4<<30) }
 
 func (m HostMemory) isLow() bool       { return m.Available < m.headroom() }

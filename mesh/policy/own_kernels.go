@@ -13,8 +13,8 @@ const (
 	KernelsDenied
 )
 
-// Allows reports whether a device runs the kernels of all tenants. By default, code that a stranger has shaped does not
-// reach the compiler of a GPU's driver.
+// Allows reports whether a device runs the own kernels of all tenants. By default, a GPU outside a team does not, so
+// that a stranger's code never reaches the compiler in its driver.
 func (r KernelRule) Allows(onCPU, inTeam bool) bool {
 	if r == KernelsByDefault {
 		return onCPU || inTeam

@@ -6,7 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Keys are free, so a gateway gives its disk and its time only to a key that could submit a job.
+// Anyone can create keys at no cost, so a key alone proves nothing. A gateway therefore spends its disk and its time
+// only on a key that could submit a job.
 
 // MaySubmit asks the keepers whether a key could submit a job. That takes membership in a team, and credits in any
 // other mesh.

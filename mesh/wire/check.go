@@ -44,8 +44,9 @@ type Recomputation struct {
 	Requests []record.Message `cbor:"10,keyasint,omitempty"`
 }
 
-// A Replay names the task of a pool that is sent its messages again. Recomputation.Trace.Events lists their digests,
-// and Recomputed.Outputs is the hash of the digests of the responses.
+// A Replay asks a checker to run one task of a pool again, and to send it the messages that it received originally.
+// Recomputation.Trace.Events lists the digests of those messages, and Recomputed.Outputs is the hash of the digests of
+// the task's responses.
 type Replay struct {
 	Shard uint32 `cbor:"1,keyasint"`
 }

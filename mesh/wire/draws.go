@@ -59,7 +59,8 @@ func OpenDrawsOf(
 ) (all []OpenDraw, _ error) {
 	q := QueryRequest{Node: provider, Kind: record.TypeSettle, Reverse: true, Limit: settlementsPerPage}
 	for {
-		// The count is read for each page, or a draw that has just ended would be sought in the whole log.
+		// The count is read again for each page. Otherwise, if a draw ended meanwhile, the loop would search the whole
+		// log for it.
 		count, err := countOpenDraws(ctx, k, provider, onlyUndelivered)
 		if err != nil || len(all) >= count {
 			return all, err
@@ -88,8 +89,8 @@ func countOpenDraws(ctx context.Context, k *Keepers, provider record.NodeID, onl
 	return int(totals[0].Sum().Count), nil
 }
 
-// openDrawsIn returns the open draws among the settlements that a query selects, and the index of the last of those
-// settlements. That is zero if there is none.
+// openDrawsIn returns the open draws among the settlements that a query selects. It also returns the ledger index of
+// the last settlement, or zero if there is none.
 func openDrawsIn(ctx context.Context, k *Keepers, q QueryRequest) (_ []OpenDraw, last uint64, _ error) {
 	var drawn []record.Signed[record.Receipt]
 	for e, err := range OpenRows(q, AskStream(ctx, k, Query, q)) {

@@ -16,7 +16,7 @@ import (
 // send a call again over any path. A service that has resumed from a snapshot tells the caller which call it needs
 // next, and the caller repeats its calls from there.
 
-// MaxInFlight is how far a call's number may be ahead of the replies that its caller has.
+// MaxInFlight is the most calls that a caller may have sent beyond the last reply that it has received.
 const MaxInFlight = 64
 
 // SleepAfter is how long a service waits for a call before it frees its device.
@@ -26,10 +26,11 @@ const SleepAfter = 2 * time.Minute
 type OrderedCall struct {
 	Job   record.Ref `cbor:"1,keyasint"`
 	Lease record.Ref `cbor:"2,keyasint,omitzero"` // see record.RunOf; a gateway fills it in
-	// Number is the call's place in the order. Zero is no call, and only asks for the reply's Next and Saved.
+	// Number is the call's position in the order, from 1. Zero makes no call, and only asks for the reply's Next and
+	// Saved.
 	Number uint64 `cbor:"3,keyasint,omitempty"`
-	// Session is random, and the same for a caller's consecutive calls. First is the number of the first of them. A
-	// session replaces the previous one if the service needs that call next.
+	// Session is a random ID that all consecutive calls of one caller share, and First is the number of the first of
+	// those calls. A new session replaces the previous one if First is the call that the service needs next.
 	Session uint64 `cbor:"4,keyasint,omitempty"`
 	First   uint64 `cbor:"5,keyasint,omitempty"`
 	// Oldest is the lowest number that the caller has in flight.
@@ -49,7 +50,8 @@ type OrderedReply struct {
 	Delivery *record.Signed[record.Delivery] `cbor:"3,keyasint,omitempty"`
 	// Next is the number of the call that the service needs next. It is set if the call has not run.
 	Next uint64 `cbor:"4,keyasint,omitempty"`
-	// Saved is the number of calls in the gateway's snapshot, which no caller needs to keep. Only a gateway sets it.
+	// Saved is the number of calls in the gateway's latest snapshot. The caller will never have to repeat those, and
+	// may forget them. Only a gateway sets the field.
 	Saved uint64 `cbor:"5,keyasint,omitempty"`
 	// Resumed is set with Next if the service has lost a provider, and has had no call since. Only a gateway sets it.
 	Resumed bool `cbor:"6,keyasint,omitempty"`
@@ -92,7 +94,8 @@ type TransferReply struct {
 // TransferChunk is the size in bytes of the pieces in which a message is best copied.
 const TransferChunk = 1 << 20
 
-// EndUpload tells the sender of a request whether it has been stored, which it has if err is nil.
+// EndUpload is called by the receiver of a large request. It tells the sender that the request has been stored if err
+// is nil, and otherwise sends err.
 func EndUpload(s io.Writer, err error) error {
 	var end reply
 	if refusal, ok := errors.AsType[*Error](err); ok {
@@ -103,8 +106,8 @@ func EndUpload(s io.Writer, err error) error {
 	return frames.Write(s, nil, end)
 }
 
-// Upload writes the bytes of a request to its stream, and returns what the receiver has passed to EndUpload. A receiver
-// that fails stops reading, so its answer is awaited meanwhile.
+// Upload writes the bytes of a request to its stream, and returns the error that the receiver has passed to EndUpload.
+// It reads that answer while it writes, because a receiver that fails stops reading, which would block the write.
 func Upload(s io.ReadWriteCloser, from io.Reader, size int64) error {
 	answer := make(chan error, 1)
 	go func() {
@@ -127,6 +130,7 @@ func Upload(s io.ReadWriteCloser, from io.Reader, size int64) error {
 	return <-answer
 }
 
+// readEndOfUpload reads the answer that the receiver has sent with EndUpload, and returns its error.
 func readEndOfUpload(s io.Reader) error {
 	var end reply
 	n, err := frames.ReadLength(s)

@@ -5,7 +5,7 @@ import "idlemesh/ledger/record"
 // A DutiesReply lists the work of a node apart from its running tasks.
 type DutiesReply struct {
 	Duties []Duty `cbor:"1,keyasint,omitempty"`
-	// MayOwe is the number of ended tasks that the provider may still have to deliver.
+	// MayOwe is the number of ended tasks for which a gateway may still ask the provider for evidence.
 	MayOwe uint32 `cbor:"2,keyasint,omitempty"`
 }
 
@@ -36,7 +36,7 @@ const (
 func (d Duty) TakesSlot() bool { return len(d.Devices) > 0 && d.Job != record.Ref{} }
 
 // StateDelivering is the Offer.State that a gateway lists for a device that gets no new tasks until its node has
-// delivered an earlier one.
+// uploaded the evidence for an earlier task's check.
 const StateDelivering = "delivering"
 
 // A WaitReply says why some tasks of a job have no provider.

@@ -30,7 +30,7 @@ var (
 	hubHash       = regexp.MustCompile(`^([0-9a-f]{64})?$`)
 )
 
-// Check returns an error unless the fields can stand for nothing but a file at one commit.
+// Check returns an error unless the fields name exactly one file at one commit, and are safe to put into a URL.
 func (f HubFile) Check() error {
 	const maxPath = 1024
 	switch {
@@ -50,12 +50,13 @@ func (f HubFile) Check() error {
 type Excerpt struct {
 	Offset int64 `cbor:"1,keyasint,omitempty"`
 	Length int64 `cbor:"2,keyasint"`
-	// Types, unless it is empty, has the type of the file's elements, and one or two to which they are converted in
-	// turn. A type is F32, F16 or BF16, and the last may be Q8_0.
+	// Types, unless it is empty, says how to convert the range. It lists the type of the file's elements, followed by
+	// one or two types to which they are converted in turn. A type is F32, F16 or BF16, and the last may be Q8_0.
 	Types []string `cbor:"3,keyasint,omitempty"`
 }
 
-// A HubPart says that an excerpt, encrypted with a blob's key if there is one, is that blob.
+// A HubPart says how to make a blob from a file on the hub: take the excerpt, and encrypt it with the blob's key if
+// there is one.
 type HubPart struct {
 	Excerpt Excerpt     `cbor:"1,keyasint"`
 	Blob    record.Blob `cbor:"2,keyasint"`

@@ -24,7 +24,8 @@ type PreflightReply struct {
 	Room uint64 `cbor:"3,keyasint,omitempty"`
 }
 
-// These hints of a PreflightReply's error also tell an owner's limit from an advert that does not fit.
+// These are values of Next in a PreflightReply's error. They also let a client tell that an owner's limit refuses the
+// job, and not the provider's advert.
 const (
 	HintTaskMemory = "a lower --memory or smaller outputs, or ask a provider to raise node run --task-memory"
 	HintLimits     = "smaller inputs or outputs, or ask a provider to raise the limits in its policy"
@@ -33,7 +34,8 @@ const (
 // HintTenants is the hint of a provider that does not sell to the job's tenant.
 const HintTenants = "asking a provider to add you to the tenants in its policy; no flag can help"
 
-// OwnersLimit returns a phrase about the node of a pinned job, if only a limit of its owner refuses the job.
+// OwnersLimit applies to a job that is pinned to one node. If the only obstacle is a limit that the node's owner has
+// set, it returns a phrase that describes the limit.
 func (r PreflightReply) OwnersLimit() (phrase string, ok bool) {
 	switch {
 	case r.Err == nil:
@@ -58,7 +60,8 @@ type CheckableReply struct {
 	No bool `cbor:"1,keyasint,omitempty"`
 	// Why gives the reason for No, or else the case in which a task would lack a checker.
 	Why string `cbor:"2,keyasint,omitempty"`
-	// ExceedsGateway is set if only providers can hold a task. They do not examine a service's single responses.
+	// ExceedsGateway is set if a task is too large for the gateway's CPU, so that only providers can check it. They
+	// cannot check a service's responses individually.
 	ExceedsGateway bool `cbor:"3,keyasint,omitempty"`
 }
 
@@ -74,7 +77,7 @@ func (r CheckableReply) VerifyError() error {
 // A CheckLimitReply describes the providers on which a task could use more device memory than any of its checkers has.
 // It is zero if there is none.
 type CheckLimitReply struct {
-	// Uncovered is the number of such providers, and Providers that of all.
+	// Uncovered is the number of those providers, and Providers is the number of all providers.
 	Uncovered uint32 `cbor:"1,keyasint,omitempty" json:"uncovered_providers"`
 	Providers uint32 `cbor:"2,keyasint,omitempty" json:"providers"`
 	// Checked is the device memory in bytes up to which a task can be checked on every provider.

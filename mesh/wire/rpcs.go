@@ -177,7 +177,8 @@ var (
 	// Gateway RPCs. They concern only the caller's own quota and uploads.
 	Preflight = RPC[PreflightRequest, PreflightReply]{"preflight", Anyone}
 	Abandon   = RPC[AbandonRequest, Ack]{"abandon", Anyone}
-	// PreflightPool is like Preflight for a job whose tasks must all start together. Its terms do not show that.
+	// PreflightPool is like Preflight for a pool, whose tasks must all start together. It is a separate RPC because a
+	// job's terms do not show that it is a pool.
 	PreflightPool = RPC[PreflightRequest, PreflightReply]{"preflight-pool", Anyone}
 	// Checkable is a gateway's decision whether a job's results could be checked. It needs record.LevelDelivery.
 	Checkable = RPC[CheckableRequest, CheckableReply]{"checkable", Anyone}
@@ -262,7 +263,7 @@ var (
 	CallInOrder  = RPC[OrderedCall, OrderedReply]{"call-in-order", Owner}
 	ServeInOrder = RPC[OrderedCall, OrderedReply]{"serve-in-order", Anyone} // open to the lease's parties
 
-	// These do the same for a large message, and take over their streams.
+	// These two RPCs carry a call's large request or reply by the same routes. Each upgrades its stream to raw bytes.
 	RelayMessage    = RPC[MessageTransfer, TransferReply]{"relay-message", Owner}
 	TransferMessage = RPC[MessageTransfer, TransferReply]{"transfer-message", Anyone}
 )

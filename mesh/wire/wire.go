@@ -4,6 +4,14 @@
 // A peer is identified by its TLS key. RPCs that change state carry a signed record that the ledger can store;
 // read-only RPCs carry no signature. Mux rejects unauthorised calls before a handler sees them. Mux, Picker and
 // Keepers are safe for concurrent use.
+//
+// # Terms
+//
+//   - A check recomputes a task, on a machine that is called a checker. A lease is drawn if it is selected for one.
+//   - A delivery is the provider's upload of the evidence that a check needs.
+//   - A durable service is a job that answers calls, and resumes from a snapshot if it loses its provider.
+//   - The hub is Hugging Face, or a mirror of it.
+//   - A team is a mesh of invited members, in which nothing costs anything.
 package wire
 
 import (

@@ -2,6 +2,14 @@
 // down to one kernel call.
 //
 // Judge and Locate decide, and do no I/O of their own. A Runner executes, and is safe for concurrent use.
+//
+// # Terms
+//
+//   - A claim is what a provider has signed about a task: its result, its bill and its trace.
+//   - A trace records a run's external events and its commitments, which are hashes of its state.
+//   - A snapshot opens a commitment if it has that hash. An interval is the work between two commitments.
+//   - A durable service is a job that answers calls, and ends each of its leases at a snapshot.
+//   - A rank is one task of a pool, whose tasks send each other messages.
 package check
 
 import (

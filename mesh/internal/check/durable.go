@@ -23,12 +23,14 @@ type ServiceLease struct {
 	Manifest record.Manifest // it must have a trace
 }
 
-// OpenLease completes a claim and its recomputation with the snapshots of a lease, whose blobs must be stored. It
-// describes what is wrong with the lease without any recomputation, or returns "".
+// OpenLease fills in a claim and its recomputation from the snapshots at which a lease began and ended, whose blobs
+// must be stored. If the lease is evidently wrong even without a recomputation, it returns the reason, and otherwise
+// "".
 func (r *Runner) OpenLease(
 	ctx context.Context, l ServiceLease, c *Claim, task *wire.Recomputation,
 ) (why string, _ error) {
-	// The origin's record is another provider's word, so its totals come from the snapshot itself.
+	// The record of the starting snapshot was written by another provider and is not trusted, so the totals are read
+	// from the snapshot itself.
 	began, err := r.stateIn(l.Origin.Blob)
 	if err != nil {
 		return "", err
@@ -63,8 +65,9 @@ func (r *Runner) OpenLease(
 	return "", nil
 }
 
-// unsentCall describes a request in a lease's trace that its tenant has not sent at that place, or whose bytes the
-// manifest does not list. The lease has begun after the given number of calls.
+// unsentCall verifies the requests in a lease's trace. It returns a description of the first one that the tenant has
+// not signed for that position, or whose bytes the manifest does not list, or "". The lease began after the given
+// number of calls.
 func (r *Runner) unsentCall(l ServiceLease, calls uint64) (why string, _ error) {
 	listed := map[trace.Digest]bool{}
 	for _, m := range l.Manifest.Requests {
@@ -120,8 +123,9 @@ func (r *Runner) wrongRequest(list []record.Message) (why string, _ error) {
 	return "", nil
 }
 
-// TracesCalls is like Traces for a durable service. The heads are listed by call. They are those of the lease's run,
-// and may belong to its other leases.
+// TracesCalls is like Traces for a durable service: it reports whether the lease's trace agrees with the replies that
+// the provider has signed. For each call number, heads has the signed heads of the hash chain over the replies. They
+// cover the lease's whole run, so some may belong to its other leases.
 func (r *Runner) TracesCalls(l ServiceLease, heads map[uint64][]record.Ref) (traced bool, _ error) {
 	traced = true
 	last, head := l.Origin.Calls, delivery.HeadAt(l.Lease, l.Origin)
@@ -137,7 +141,8 @@ func (r *Runner) TracesCalls(l ServiceLease, heads map[uint64][]record.Ref) (tra
 		}
 		return nil
 	})
-	// The next lease's chain starts at the snapshot's head, so that vouches for this lease's later calls too.
+	// The next lease's hash chain continues from the head in this snapshot. If that head matches the trace, replies
+	// that were signed later also vouch for this lease's calls.
 	if s := l.Manifest.State; s != nil {
 		return traced && s.Calls == last && s.Delivered == head, err
 	}

@@ -43,8 +43,9 @@ func (c Claim) IntervalPart(task wire.Recomputation, x Interval, state record.Bl
 	}}
 }
 
-// DeviceMemory returns a bound on the device memory that the claimed run can have had, or zero if the receipt does not
-// describe all of its devices. The factor allows for a GPU whose free memory has grown since its advert.
+// DeviceMemory returns an upper bound on the device memory that the claimed run can have had, or zero if the receipt
+// does not describe all of its devices. The bound exceeds the advertised memory, because more of a GPU may have become
+// free since the advert.
 func (c Claim) DeviceMemory(job record.Job) uint64 {
 	if c.Receipt.Before != nil || job.Needs.DeviceCount() > 1 {
 		return 0

@@ -39,7 +39,7 @@ func SignCall(key crypto.Signer, q wire.OrderedCall) ([]byte, error) {
 }
 
 // VerifyCall returns an error unless a party to a lease has signed a call. The provider and the checker both use it, so
-// a call that the former accepts cannot count against it.
+// a checker never rejects a call that an honest provider has accepted.
 func VerifyCall(job record.Signed[record.Job], lease record.Signed[record.Lease], q wire.OrderedCall) error {
 	if len(q.Signature) != ed25519.PublicKeySize+ed25519.SignatureSize {
 		return errors.New("the request is not signed")
@@ -62,7 +62,7 @@ func VerifyReply(route *wire.Route, q wire.OrderedCall, rep wire.OrderedReply) e
 	return Verify(rep.Delivery, route, q.Data, rep.Data)
 }
 
-// A Traced is the delivery that follows from an exchange in a trace.
+// A Traced is a delivery, the provider's statement about one reply, as derived from a request and a reply in a trace.
 type Traced struct {
 	record.Delivery
 	Step uint64 // of the response

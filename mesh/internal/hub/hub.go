@@ -23,7 +23,7 @@ import (
 const (
 	probeTimeout = 5 * time.Second
 	maxRedirects = 10
-	maxAttempts  = 3 // in a row that deliver less than leastProgress
+	maxAttempts  = 3 // consecutive attempts that may each deliver less than leastProgress
 	// leastProgress is the number of bytes that a response must deliver within Client.Stall.
 	leastProgress = 1 << 20
 )
@@ -115,6 +115,7 @@ func checkHash(r *http.Response, f wire.HubFile) error {
 	return nil
 }
 
+// checkStatus turns an unsuccessful HTTP status into an error, which is a transientError if a retry may succeed.
 func checkStatus(r *http.Response) error {
 	code := r.StatusCode
 	err := fmt.Errorf("the hub returned %d %s", code, http.StatusText(code))
@@ -149,8 +150,8 @@ type Reader struct {
 	waited       time.Duration // for those bytes
 }
 
-// Open returns a reader of a file up to an offset, which the caller must close. The reader fails instead of waiting for
-// longer than patience, in all, before it repeats requests.
+// Open returns a reader for the part of a file before the offset end. The caller must close it. The reader retries
+// failed requests, and gives up once the waits between them would exceed patience in total.
 func (c Client) Open(f wire.HubFile, end int64, patience time.Duration) *Reader {
 	c.Stall = cmp.Or(c.Stall, 15*time.Second)
 	return &Reader{client: c, file: f, end: end, patience: patience}
@@ -218,6 +219,7 @@ func (r *Reader) readAt(ctx context.Context, p []byte, offset int64) (int, error
 	return n, err
 }
 
+// connect requests the file from an offset on, and makes that the open response.
 func (r *Reader) connect(ctx context.Context, offset int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	stalled := time.AfterFunc(r.client.Stall, cancel)

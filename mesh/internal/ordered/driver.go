@@ -17,15 +17,15 @@ import (
 const (
 	// retryPause is the time between a failed attempt and the next.
 	retryPause = 100 * time.Millisecond
-	// pollEvery is how often a caller with unsaved calls asks what the service has. It thereby forgets the saved calls,
-	// and repeats lost ones even if it has no new call.
+	// pollEvery is how often a caller with unsaved calls asks the service for its position. The answer lets it forget
+	// the calls that are saved, and repeat those that were lost, even if it has no new call to make.
 	pollEvery = 2 * time.Second
 	// New calls wait while those that the caller keeps have maxUnsaved bytes. The service saves itself well before that,
 	// so the caller then asks every fullPollEvery. The calls fail if nothing is saved for maxFullTime.
 	maxUnsaved    = trace.MaxMessage
 	fullPollEvery = 100 * time.Millisecond
 	maxFullTime   = time.Hour
-	// maxRaces is how often a call tries to begin a session while other callers take its number first.
+	// maxRaces is how often a call tries to begin a session while other callers keep taking the next call number first.
 	maxRaces = 64
 )
 
@@ -37,7 +37,7 @@ type driver struct {
 	*Caller
 	session *session // nil until the service has said where its order stands
 	waiting []*call  // calls without a number yet
-	// The answered field is the last call of an abandoned session that has had its reply, or zero.
+	// answered is the number of the last call of an abandoned session that has had its reply, or zero.
 	answered uint64
 
 	round    context.Context
@@ -64,6 +64,8 @@ func newDriver(c *Caller) *driver {
 	return d
 }
 
+// run is the driver's event loop. It takes new calls, the outcomes of attempts and the poll timer, and after each event
+// sends whatever it can, until the Caller is closed.
 func (d *driver) run() {
 	defer d.attempts.Wait()
 	var poll <-chan time.Time
@@ -94,7 +96,8 @@ func (d *driver) pollPause() time.Duration {
 	return pollEvery
 }
 
-// numberWaitingCalls adds the waiting calls to the session, and asks for one if there is none.
+// numberWaitingCalls gives the waiting calls their numbers by adding them to the session, as far as maxUnsaved allows.
+// Without a session, it first asks the service for the next number.
 func (d *driver) numberWaitingCalls() {
 	d.waiting = slices.DeleteFunc(d.waiting, func(x *call) bool { return x.ctx.Err() != nil })
 	if d.session == nil {
@@ -122,9 +125,9 @@ func (d *driver) numberWaitingCalls() {
 	d.waiting = nil
 }
 
-// sendCalls puts as many calls in flight as the service allows. A session's first call goes alone, so that a refusal
-// of it proves that none of the session's calls has run. A new call waits until the repeated ones before it have given
-// their earlier replies.
+// sendCalls puts as many calls in flight as the service allows. A session's first call goes alone, so that its refusal
+// proves that none of the session's calls has run. After the service has resumed, a new call waits until all repeated
+// calls have returned the same replies as before.
 func (d *driver) sendCalls() {
 	s := d.session
 	if s == nil {
@@ -184,6 +187,7 @@ func (d *driver) nextRound(pause time.Duration) {
 	}
 }
 
+// handle acts on the outcome of an attempt: it delivers the reply, repeats lost calls, retries, or ends the session.
 func (d *driver) handle(o outcome) {
 	s, isQuestion := d.session, o.q.Number == 0
 	if isQuestion {
@@ -268,7 +272,8 @@ func (d *driver) repeatFrom(next uint64) {
 	s.rewind(min(next, s.oldest))
 }
 
-// giveWay ends a session whose place another has taken. If nothing of it has run, a new one takes over its calls.
+// giveWay handles the news that another caller's session has replaced this one. If none of this session's calls can
+// have run, they move to a new session. Otherwise they fail.
 func (d *driver) giveWay(o outcome) {
 	s := d.session
 	if o.q.Number != s.first || s.log[0].sends > 1 {
@@ -284,8 +289,8 @@ func (d *driver) giveWay(o outcome) {
 	d.session, d.waiting = nil, append(s.log, d.waiting...)
 }
 
-// fail ends the session and all calls with an error. If no call gets the error, the next one does, because its
-// caller must not go on as if the state were its own.
+// fail ends the session and all its calls with an error. If no call is waiting, the next call gets the error, because
+// the program must learn that the service's state no longer follows from its own calls.
 func (d *driver) fail(err error) {
 	d.nextRound(0)
 	calls, hadSession := d.waiting, d.session != nil

@@ -3,6 +3,13 @@
 //
 // Each call takes effect once, and after those whose Call or Start had returned before. If that cannot hold, the caller
 // gets an Error instead of a reply from another history. A Caller is safe for concurrent use.
+//
+// # Terms
+//
+//   - A durable service is a job that answers calls, and resumes from its last snapshot if it loses its provider.
+//   - A session is a series of consecutive calls of one caller. Another caller's session replaces it.
+//   - A question is a message without a call, which asks what the service has saved and which call it needs next.
+//   - An envelope holds a small request or reply, or the digest of a large one.
 package ordered
 
 import (

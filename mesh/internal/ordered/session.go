@@ -44,7 +44,8 @@ type result struct {
 	err   error
 }
 
-// isRepeat reports whether the call has returned a reply, and must give it again.
+// isRepeat reports whether the call has already returned a reply, but was lost with the service's provider and must run
+// again.
 func (x *call) isRepeat() bool { return x.done == nil && !x.isAnswered }
 
 // finish gives Caller.Call its result, unless it has one.

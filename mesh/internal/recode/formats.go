@@ -42,8 +42,9 @@ func encodeBF16(b []byte, x []float32) {
 	}
 }
 
-// encodeQ8 follows the function quantized in Python's _format/precision.py. Unlike llama.cpp, that divides by the
-// rounded scale, and rounds ties to even. A block without a finite scale, which Python never quantizes, becomes zeros.
+// encodeQ8 quantises floats to Q8_0 exactly as the function quantized in Python's _format/precision.py does. Unlike
+// llama.cpp, both divide by the rounded scale, and round ties to even. A block without a finite scale, which Python
+// never quantises, becomes zeros.
 func encodeQ8(b []byte, x []float32) {
 	const (
 		sign       = 1 << 31
@@ -54,7 +55,7 @@ func encodeQ8(b []byte, x []float32) {
 	)
 	for ; len(x) > 0; x, b = x[q8Elements:], b[q8Bytes:] {
 		values, block := (*[q8Elements]float32)(x), (*[q8Bytes]byte)(b)
-		var largest uint32 // Magnitudes are in the order of their bits.
+		var largest uint32 // The bits of magnitudes compare like the magnitudes.
 		for _, v := range values {
 			largest = max(largest, math.Float32bits(v)&^sign)
 		}

@@ -124,6 +124,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
+// convertChunk reads the next chunk from the source, and converts it through all formats into r.ready.
 func (r *reader) convertChunk() error {
 	n, from := min(r.left, chunkLen), r.formats[0]
 	if n == 0 {

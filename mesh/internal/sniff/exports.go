@@ -2,8 +2,8 @@ package sniff
 
 import "encoding/binary"
 
-// ExportsStep reports whether a module runs in steps, which it does if it exports "step" and is not a command. The
-// answer is exact for a valid module, because a search would also find the names of a Go program's fields.
+// ExportsStep reports whether a module runs in steps, which it does if it exports "step" and is not a command. It
+// parses the export section, because a search of the bytes would also find the names of a Go program's fields.
 func ExportsStep(module []byte) bool { return libraryExports(module, "step") }
 
 // ExportsServe reports whether a module is a durable service, which it is if "serve" is its only entry point.

@@ -13,13 +13,14 @@ import (
 const (
 	// BaseContext is the least context in tokens that a language model gets by default, if it supports that.
 	BaseContext = 8192
-	// agentContext is the most, and is what coding agents need.
+	// agentContext is the largest default context, which is what coding agents need.
 	agentContext = 65536
 	// MaxContext limits the context and the KV cache of any model.
 	MaxContext = 1 << 22
 )
 
-// DefaultCache returns the tokens in the KV cache for a context. Few requests fill a long context, so they share one.
+// DefaultCache returns the default size of the KV cache, in tokens, for a context. Few requests fill a long context, so
+// concurrent requests share a cache that holds only one of that length.
 func DefaultCache(context int) int { return max(context, min(2*context, BaseContext)) }
 
 func contextLength(f *gguf.File) int {
@@ -28,8 +29,9 @@ func contextLength(f *gguf.File) int {
 	return int(min(n, MaxContext))
 }
 
-// GrowContext doubles the context of a local language model, up to 65,536 tokens, as long as that at most doubles the
-// memory that it needs now. The model still fits on each device that holds it now, given the devices' memories.
+// GrowContext repeatedly doubles the context of a local language model, up to 65,536 tokens. It stops before the model
+// needs more than twice its current memory, or no longer fits a device that holds it now. The slice devices has the
+// memory of each device.
 func (e *Entry) GrowContext(ctx context.Context, devices []uint64) error {
 	budget := memoryBudget(e.Memory, devices)
 	f, err := readGGUF(e.Files...)

@@ -25,7 +25,8 @@ func isFinetune(r *client.Request) bool {
 		func(signature string) bool { return hasSignature(r, signature) })
 }
 
-// examineFinetune also checks the dataset, and the checkpoint or the adapter.
+// examineFinetune implements Examine for a fine-tuning job. Besides the model, it checks the dataset, and the
+// checkpoint or the adapter.
 func (report *Report) examineFinetune(r *client.Request) error {
 	in := inputs{Request: r}
 	defer in.close()
@@ -73,7 +74,7 @@ func (report *Report) examineFinetune(r *client.Request) error {
 	return nil
 }
 
-// reserveOutputs raises the limit of a job's outputs, which would otherwise fail it after its last step.
+// reserveOutputs raises a job's limit on outputs to hold its tensors. The job would otherwise fail after its last step.
 func reserveOutputs(r *client.Request, tensorBytes uint64) {
 	const defaultLimit, headersAndLosses = 1 << 30, 64 << 20
 	if need := tensorBytes + headersAndLosses; need > cmp.Or(r.Limits.Output, defaultLimit) {
@@ -125,6 +126,8 @@ type finetuneLoader struct {
 	unreadable string // an input that is on the mesh, such as the output of another job
 }
 
+// openPath opens the input that the module would find at a path. It records which inputs were opened, and which one
+// could not be read on this machine.
 func (l *finetuneLoader) openPath(path string) (f *io.SectionReader, err error) {
 	name := strings.TrimPrefix(path, finetune.InputDir)
 	if len(l.files) == 0 { // The model must be the first open file.

@@ -54,7 +54,8 @@ func Ignored(module string, r *client.Request) (warnings []string, known bool) {
 		}
 		return unusedArguments(set.Args(), 0), true
 	}
-	// Examine covers finetune, and a pool of replicas writes the arguments of the others.
+	// Nothing is left to warn of for these modules: Examine covers finetune, and the server writes the arguments of the
+	// others.
 	return nil, slices.Contains([]string{"finetune", "chat", "multichat", "infer"}, module)
 }
 
@@ -118,6 +119,7 @@ func (in *inputs) ignoredByDigits() []string {
 	return warnings
 }
 
+// ignoredByTrain implements Ignored for the module train.
 func (in *inputs) ignoredByTrain() (warnings []string) {
 	set := quietFlags()
 	options, err := trainer.ParseOptions(set, in.Args)
@@ -137,6 +139,7 @@ func (in *inputs) ignoredByTrain() (warnings []string) {
 	return warnings
 }
 
+// ignoredByGenerate implements Ignored for the module generate.
 func (in *inputs) ignoredByGenerate() []string {
 	used := []string{"adapter", "adapter_config", "prompts"}
 	for part := range in.Inputs {

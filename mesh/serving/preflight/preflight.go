@@ -55,6 +55,8 @@ func quietFlags() *flag.FlagSet {
 	return set
 }
 
+// prepareGenerate loads a generate job's model on a device that only counts bytes, checks its prompts and its adapter,
+// and returns the device memory that it needs. It returns zero if it cannot examine the job on this machine.
 func prepareGenerate(r *client.Request) (uint64, error) {
 	options, err := llm.ParseOptions(quietFlags(), r.Args)
 	if err != nil || !bytes.Contains(r.Module, []byte(llm.Signature)) {

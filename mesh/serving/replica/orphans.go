@@ -87,7 +87,8 @@ func (o *Orphans) Cancel(ctx context.Context) {
 	}
 }
 
-// Before returns a Launcher for the model of TakeOver that adopts the orphans before it calls launch.
+// Before wraps launch in a Launcher that adopts the orphans first, and starts new replicas only when none is left. It
+// is only for the model that was passed to TakeOver.
 func (o *Orphans) Before(launch Launcher) Launcher {
 	return func(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
 		for orphan, ok := o.take(); ok; orphan, ok = o.take() {
@@ -115,7 +116,8 @@ func (m Mesh) adopt(ctx context.Context, orphan wire.JobInfo, model *catalogue.E
 	if due := orphan.Created.Time().Add(renewAfter); due.Before(job.Renew) {
 		job.Renew = due
 	}
-	// The module ignores a call unless its number exceeds all earlier ones, and no pool makes a call every microsecond.
+	// The module ignores a call unless its number exceeds all earlier ones. The time in microseconds does, because the
+	// previous pool cannot have made calls that fast.
 	job.lastCall = uint64(time.Now().UnixMicro())
 	job.traced = maxTraced / 8 * 7 // The trace may be nearly full, so only a little is added to it.
 	ctx, cancel := context.WithTimeout(ctx, leaseWait)

@@ -243,7 +243,8 @@ func (s *split) launchAcrossNodes(ctx context.Context, devices []device) (Job, e
 				blame.Do(func() { failed.Node = jobs[i].Node })
 				return err
 			}
-			// The gateway would end a stage that nobody watches while the others load. The router handles its loss.
+			// Watch each stage as soon as it starts, or the gateway would end it as unattended while the other stages
+			// load. If a stage is lost, the router deals with that.
 			wait := jobs[i].Wait
 			watching.Go(func() { _ = wait(gang) })
 			return nil

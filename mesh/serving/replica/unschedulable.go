@@ -25,8 +25,8 @@ func (e unschedulableError) Unwrap() []error {
 	return []error{e.cause, &wire.Error{Code: wire.NoMatch, Text: e.Error(), Next: "meshctl market offers"}}
 }
 
-// worthWaiting turns an error with the code wire.NoMatch into a plain ErrNoNode. A gateway also gives that code if the
-// owners' limits refuse a replica.
+// worthWaiting turns an error with the code wire.NoMatch into a plain ErrNoNode, which callers treat as temporary. A
+// gateway also gives that code if only the owners' limits refuse a replica.
 func worthWaiting(err error) error {
 	if unschedulable, ok := errors.AsType[unschedulableError](err); ok {
 		return unschedulable.cause

@@ -2,13 +2,14 @@ package replica
 
 import "idlemesh/gpu/model/protocol"
 
-// needsUpload reports whether a request for text takes more than one Start.
+// needsUpload reports whether a stream's request has images, or is too large for one protocol.Start, so that it must be
+// sent to the replica in parts.
 func (st *stream) needsUpload() bool {
 	return st.transfer == nil && (len(st.pixels) > 0 || st.Size() > protocol.MaxBytes)
 }
 
-// addUploads fills a call that has the given size so far with the streams that need an upload, in order. A stream waits
-// while the module holds too many pixels of others.
+// addUploads adds parts of the streams that need an upload to a call, in order, as far as they fit beside the size
+// bytes that the call already has. A stream waits while the module holds too many pixels of other streams.
 func (r *replica) addUploads(c *protocol.Call, size int) {
 	held := 0
 	r.uploading, r.encodesImages = false, false

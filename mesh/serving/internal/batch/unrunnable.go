@@ -61,7 +61,8 @@ func (m *modelOutcomes) allProblems() (all []Problem) {
 	return all
 }
 
-// recallModels notes the models that have answered before a restart, after which the server may be up before its nodes.
+// recallModels records the models that had answered requests of this batch before a restart. Their requests then keep
+// waiting, because the server may be up again before its nodes are.
 func (r *run) recallModels() (err error) {
 	if r.journal.progress.Completed == 0 {
 		return nil

@@ -69,7 +69,8 @@ func (d *Decoder) parseObject(text string) (h header, _ outcome) {
 			break
 		}
 		isArguments := key == "arguments" || key == "parameters"
-		// The parser skips only one colon. A stream emits a call with two as text, and a whole reply must agree.
+		// Skip only one colon after the key. A streamed reply emits a tool call with two colons as plain text, and a
+		// reply that is parsed whole must give the same result.
 		afterKey := strings.TrimLeft(text[decoder.InputOffset():], space)
 		h.rest = strings.TrimLeft(strings.TrimPrefix(afterKey, ":"), space)
 		if isArguments && h.tool.Name != "" && strings.HasPrefix(h.rest, "{") {
