@@ -43,8 +43,8 @@ func (p *Pool) workerDir() (string, error) {
 	return os.MkdirTemp(all, "")
 }
 
-// hasLostDir reports whether a clean-up has removed a worker's directory. The worker is confined to the one that it was
-// started with, so it could not read a new one of the same name.
+// hasLostDir reports whether a worker's directory has been deleted, for example by a cleaner of temporary files. The
+// worker is confined to the directory that it started with, so it could not read a new one of the same name.
 func (w *worker) hasLostDir() bool {
 	_, err := os.Stat(w.dir)
 	return w.dir != "" && err != nil
@@ -227,7 +227,7 @@ func link(entry, dir string) error {
 	if err := os.Chtimes(entry, now, now); err != nil {
 		return err
 	}
-	if _, err := os.Stat(dir); err != nil { // Creating it again would hide that from hasLostDir.
+	if _, err := os.Stat(dir); err != nil { // Recreating a deleted directory would fool hasLostDir.
 		return err
 	}
 	return filepath.WalkDir(entry, func(path string, d fs.DirEntry, err error) error {

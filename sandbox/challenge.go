@@ -26,7 +26,7 @@ func (d *Device) Challenge(
 	if err := d.rebalance(ctx); err != nil { // This makes room for the worker's context.
 		return err
 	}
-	setup := frame.Setup{Background: spec.Keep} // A memory test is long, and a late answer refutes nothing.
+	setup := frame.Setup{Background: spec.Keep} // A memory test is long, and slowness does not fail it.
 	_, _, err := d.converse(ctx, false, setup, func(w *worker) (end frame.Measured, _ error) {
 		if err := w.conn.Send(frame.TypeMeasure, 0, frame.Measure{Challenge: true}); err != nil {
 			return end, errors.Join(ErrWorkerLost, err)

@@ -156,7 +156,8 @@ func (d *Device) wake() {
 	}
 }
 
-// StartFailures signals that a spare worker could not be started, so the next run may not start either.
+// StartFailures returns a channel that signals when a spare worker could not be started, which suggests that the next
+// run would fail too.
 func (d *Device) StartFailures() <-chan struct{} { return d.failed }
 
 // keepSpares replaces the device's spare workers until ctx is cancelled.

@@ -12,18 +12,18 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A faulty fast kernel ends its worker. If that happens in the kernel's trial, the worker has named it, and it is
-// turned off. Otherwise the device's next workers isolate every command for a while, so that the fault names its kernel
-// when it recurs.
+// A faulty fast kernel crashes its worker. A worker announces a kernel that it runs alone, as it does on the first
+// trial of that kernel, so a crash at that time identifies the kernel, which is then turned off. After any other crash,
+// the device's next workers run every command alone for a while, so that the kernel is identified if the fault recurs.
 
-// isolationTime is how long workers isolate commands after a fault that has named no kernel. It bounds what a fault
-// that never recurs costs in speed.
+// isolationTime is how long workers run each command alone after a crash that could not be attributed to a kernel. It
+// bounds the slowdown from a fault that never recurs.
 const isolationTime = 10 * time.Minute
 
 // A KernelError says that a fast kernel may have ended a run, on a device that still works. The run's outcome is
 // unknown, and it can succeed if it starts again.
 type KernelError struct {
-	// Kernel names the kernel, which is now turned off. If it is empty, another run may find the kernel.
+	// Kernel names the faulty kernel, which is now turned off. If it is empty, the next run may identify the kernel.
 	Kernel string
 	Err    error
 }
@@ -85,8 +85,9 @@ func (w *worker) suspects(why error) map[*Device]string {
 	return all
 }
 
-// blameKernel examines the error with which a worker has ended. If a fast kernel may be the cause, it turns that off or
-// has it searched for, and returns a KernelError. Otherwise it returns err.
+// blameKernel examines the error with which a worker has ended. If a fast kernel may be the cause, it returns a
+// KernelError, after turning the kernel off or, if the kernel is unknown, making the next workers isolate commands to
+// find it. Otherwise it returns err.
 func (w *worker) blameKernel(ctx context.Context, err error) error {
 	suspects := w.suspects(err)
 	for d := range suspects {

@@ -32,12 +32,13 @@ type kernelsOff struct {
 	Compiler string `json:"own_kernels_off,omitempty"`
 }
 
-// These limits keep the names within a Setup frame, although they come from workers.
+// These limits keep the list of disabled kernels small enough for a Setup frame, even if an untrusted worker names
+// them.
 const maxKernelsOff = 200
 
 var kernelName = regexp.MustCompile(`^\w{1,48}$`)
 
-// TurnOff keeps workers that start from now on from running a fast kernel on the device, and stops the idle ones. It
+// TurnOff disables a fast kernel on the device for all workers that start from now on, and stops the idle workers. It
 // reports whether the kernel was on. A pool with a Config.Dir remembers this for later pools.
 func (d *Device) TurnOff(kernel, why string) bool {
 	return d.changeKernelsOff(func(off *kernelsOff) bool { return off.add(kernel, why, time.Now()) })
@@ -94,7 +95,8 @@ func (d *Device) noteHardware(hello frame.Hello) {
 	})
 }
 
-// changeKernelsOff calls change, and returns its result. If that is true, it replaces the workers and stores the list.
+// changeKernelsOff calls change to edit the list of disabled kernels, and returns whether change reports a change. If
+// it does, the device's workers are replaced and the list is stored.
 func (d *Device) changeKernelsOff(change func(*kernelsOff) bool) bool {
 	d.offFile.Lock()
 	defer d.offFile.Unlock()

@@ -15,7 +15,8 @@ const (
 	// so that a node with many short runs wastes little.
 	minIdle = 500 * time.Millisecond
 	maxIdle = 5 * time.Minute
-	// laterIdle applies after the first module, because whoever has just started a node often prepares a job beside it.
+	// laterIdle replaces minIdle after the first module. A user who has just started a node often builds a job on the
+	// same machine, and should not have to compete with the compiler.
 	laterIdle = 2 * time.Minute
 
 	precompileTimeout = 10 * time.Minute // for each module
@@ -53,6 +54,7 @@ func (p *Pool) Precompile(ctx context.Context, allowed func() bool) {
 // IsPrecompiling reports whether Precompile is compiling a module now.
 func (p *Pool) IsPrecompiling() bool { return p.precompiling.Load() }
 
+// precompile compiles the Wasm file at path into the release's cache, at background priority.
 func (p *Pool) precompile(ctx context.Context, path string) error {
 	p.precompiling.Store(true)
 	defer p.precompiling.Store(false)
@@ -73,7 +75,7 @@ func (p *Pool) precompile(ctx context.Context, path string) error {
 	return err
 }
 
-// An activity tracks the work of a pool that preempts background work. The zero value is usable.
+// An activity tracks a pool's foreground work, which preempts its background work. The zero value is usable.
 type activity struct {
 	mu      sync.Mutex
 	active  int

@@ -35,7 +35,8 @@ type ReleaseModule struct {
 	Precompile bool
 }
 
-// NewRelease returns a Release that keeps its code in dir. It calls modules for each module that is new to a tenant.
+// NewRelease returns a Release that keeps its machine code in dir. The function modules lists the release's modules,
+// and is called whenever a tenant runs a module that it has not run before.
 func NewRelease(dir string, modules func() []ReleaseModule) *Release {
 	compiler := fmt.Sprintln(Versions(), runtime.GOOS, runtime.GOARCH, cpu.X86, cpu.ARM64)
 	program, _ := os.Executable()

@@ -30,13 +30,15 @@ func (p *Pool) SetCPUMemory(bytes uint64) {
 	p.changeSettings(func(s *settings) { s.cpuMemory = bytes })
 }
 
-// SetBackground says whether workers yield the CPU and the disk to all other programs. Those that measure the device's
-// speed or test its kernels never do, because they are brief, and their results should describe the device.
+// SetBackground says whether workers run at low CPU and disk priority. Workers that benchmark the device or test its
+// kernels never do, because they are brief, and their results should not depend on other programs.
 func (p *Pool) SetBackground(yields bool) {
 	yields = yields && !sharedcode.Enabled() // Tests run beside other tests, which would starve their workers.
 	p.changeSettings(func(s *settings) { s.background = yields })
 }
 
+// changeSettings applies change to the pool's settings. If they differ afterwards, it stops the spare and idle workers,
+// which have the old ones.
 func (p *Pool) changeSettings(change func(*settings)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

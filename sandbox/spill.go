@@ -83,7 +83,7 @@ func (s *spillFile) write(p frame.Spill) error {
 	return nil
 }
 
-// prepare creates the file if necessary, and checks that the disk has room for pages of that many bytes in all.
+// prepare creates the file if necessary, and checks that the disk has room for it to grow to used bytes.
 func (s *spillFile) prepare(used uint64) error {
 	if s.space != nil && used > s.granted {
 		if err := s.space(spaceStep); err != nil {

@@ -60,8 +60,9 @@ type Recompute struct {
 	OnlyMeter bool `cbor:"12,keyasint,omitempty"`
 	// ControlSeed selects the perturbations of Control.
 	ControlSeed uint32 `cbor:"13,keyasint,omitempty"`
-	// DeviceMemory, unless it is zero, is the most device memory that the earlier run can have had, in bytes. A run that
-	// fails to get more has refuted the earlier one, and ends as Cancelled instead of with an error.
+	// DeviceMemory is the most device memory, in bytes, that the run being recomputed can have had. Zero means unknown.
+	// If the recomputation fails to allocate more than that, the earlier run's record cannot be true, so the
+	// recomputation ends as Cancelled instead of with an error.
 	DeviceMemory uint64 `cbor:"14,keyasint,omitempty"`
 }
 

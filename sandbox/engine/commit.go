@@ -89,7 +89,7 @@ func (t *tracer) commit(c trace.Commitment) {
 	claimed, isRecorded := t.recorded(trace.Commit)
 	// A probe adds submissions, which change the state. It must also get past the fault that it is looking for.
 	if t.again.Probe.Last() == 0 && !bytes.Equal(claimed, c.Encode()) {
-		if isRecorded { // At the last step of a cut trace, stopping would look like agreeing.
+		if isRecorded { // Record the mismatch: at the last step, merely stopping would look like agreement.
 			t.committed.Chain = extend(t.committed.Chain, c.Encode())
 		}
 		t.r.stop(sandbox.Cancelled, "the state differs from the commitment in the trace")

@@ -28,8 +28,9 @@ type Devices struct {
 	Group GroupFunc     // opens all of them
 }
 
-// checkDevices returns an error unless the engine has as many devices as the run needs. An export needs only
-// one. So does a replay or a recomputation, which takes their descriptions from the earlier run.
+// checkDevices returns an error unless the engine has as many devices as the run needs. An export needs only one
+// device, however many the job had. So does a replay or a recomputation, which takes the devices' descriptions from the
+// earlier run.
 func (r *run) checkDevices() error {
 	repeats := r.spec.Export || r.spec.Replay.Size > 0 || r.spec.Trace != nil && r.spec.Trace.Recompute != nil
 	switch n := r.deviceCount(); {

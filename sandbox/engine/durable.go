@@ -16,7 +16,7 @@ import (
 
 // A durable service exports serve, which the engine calls once for each request. It waits for requests outside the
 // guest, so the guest has no call stack between two of them and can be snapshotted there. The guest sees nothing but
-// the requests in their order, so a resumed run gives the replies of an uncut one.
+// the requests in their order, so a resumed run gives the same replies as an uninterrupted one.
 
 // A callPhase says how far the guest has got with the current call.
 type callPhase uint8
@@ -47,8 +47,8 @@ const (
 	savesPerInterval = 4
 	// idlePoll is how often a waiting service looks whether a snapshot is due.
 	idlePoll = 250 * time.Millisecond
-	// A service saves early once its trace or its requests have these sizes in bytes, because the node must keep the
-	// former and the caller the latter.
+	// A service takes a snapshot early once its trace or its requests since the last snapshot reach these sizes in
+	// bytes. Until a snapshot, the node must keep that trace, and the caller must keep those requests.
 	traceBetweenSaves    = trace.Max * 3 / 8
 	requestsBetweenSaves = trace.MaxMessage / 2
 )
@@ -83,7 +83,8 @@ func (r *run) isServiceSaveDue() bool {
 
 // serveCalls calls the guest's export serve for each request, until the run is stopped.
 func (r *run) serveCalls(ctx context.Context, m *module, g api.Module) error {
-	// A recomputation counts the longest wait that the earlier run can have had, even if that had no call.
+	// In a recomputation, this credits the longest wait that the earlier run can have had, even if that run got no
+	// call.
 	r.idle(r.spec.Timeout(), func() {})
 	switch {
 	case r.control == nil && !r.repeats(): // No request can reach this run.
@@ -149,8 +150,8 @@ func (r *run) saveWhileIdle(ctx context.Context, m *module, g api.Module) error 
 	return r.saveLastStep(ctx, m, g)
 }
 
-// endTracePart follows a durable service's snapshot. It sends the events so far, and returns the state that they lead
-// to. The events that follow have the trace's whole room again.
+// endTracePart is called after a durable service's snapshot. It sends the trace's events so far, and returns the
+// trace's state after them. The size limit then applies anew to the events that follow.
 func (t *tracer) endTracePart() *trace.State {
 	if t == nil {
 		return nil

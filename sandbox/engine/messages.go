@@ -34,7 +34,7 @@ type replyBody struct {
 	size   uint64
 	inline []byte
 	digest *trace.Digester // nil until the reply is large
-	out    io.WriteCloser  // likewise, and nil in a recomputation
+	out    io.WriteCloser  // nil until the reply is large, and in a recomputation
 }
 
 var errNoCall = errors.New("no request of a durable service awaits its response")
@@ -120,6 +120,8 @@ func readRequest(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	s[0] = status(err)
 }
 
+// writeFromRequest implements the host function that copies a range of the current request into a device buffer,
+// without passing through the guest's memory.
 func writeFromRequest(_ context.Context, r *run, _ api.Memory, s []uint64) (uint64, error) {
 	to, offset, from, n := kernel.Buffer(uint32(s[0])), s[1], uint64(uint32(s[2])), uint64(uint32(s[3]))
 	err := r.checkRequestRange(from, n)
@@ -194,6 +196,8 @@ func writeReply(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	s[0] = status(err)
 }
 
+// readToReply implements the host function that appends a range of a device buffer to the current reply, without
+// passing through the guest's memory.
 func readToReply(_ context.Context, r *run, _ api.Memory, s []uint64) (uint64, error) {
 	from, offset, n := kernel.Buffer(uint32(s[0])), s[1], uint64(uint32(s[2]))
 	// An empty read validates the end of the range, so that a failure appends nothing.

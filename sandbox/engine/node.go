@@ -106,7 +106,8 @@ func (n *node) writableChunk(i, size int) ([]byte, bool) {
 	return p.data, true
 }
 
-// spill moves chunk i to a page unless it is in one, and makes that page resident. An error has aborted the run.
+// spill moves chunk i out of memory into a page of the SpillStore, unless it is there already, and loads that page into
+// the page cache. If it returns an error, the run has been aborted.
 func (n *node) spill(i int) (*spilledPage, error) {
 	f := n.area.fs
 	if n.pages == nil {
@@ -128,7 +129,8 @@ func (n *node) spill(i int) (*spilledPage, error) {
 	return p, nil
 }
 
-// readableChunk returns chunk i, which is valid until the next access to a file. An error has aborted the run.
+// readableChunk returns chunk i, which is valid until the next access to any file. If it returns an error, the run has
+// been aborted.
 func (n *node) readableChunk(i int) ([]byte, error) {
 	if n.pages[i] == nil {
 		return n.chunks[i], nil
@@ -160,6 +162,7 @@ func (n *node) growInMemory(i, size int) bool {
 	return true
 }
 
+// readAt copies the file's bytes from off on into p, and returns their number. Holes read as zeros.
 func (n *node) readAt(p []byte, off int64) (int, error) {
 	if off >= n.size {
 		return 0, nil

@@ -14,11 +14,11 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxChecked limits the checked kernels that a run keeps in memory.
+// maxChecked limits the validated own kernels that a run caches.
 const maxChecked = 64
 
-// ownKernels holds a module's kernels for one run. Checking one takes no fuel, so a resumed run need not have the same
-// ones checked.
+// ownKernels holds a module's kernels for one run. Validating a kernel costs no fuel, so the cache of validated kernels
+// is invisible to the guest, and need not be part of a snapshot.
 type ownKernels struct {
 	byName  map[string][]byte // shared with the module
 	checked map[string]*custom.Kernel
@@ -34,6 +34,7 @@ func embeddedKernels(wasm []byte) (byName map[string][]byte, size uint64) {
 	return byName, size
 }
 
+// open returns the named kernel, and validates its code on first use.
 func (o *ownKernels) open(name string) (*custom.Kernel, error) {
 	if k := o.checked[name]; k != nil {
 		return k, nil
@@ -136,7 +137,8 @@ func (d mapDevice) Submit(cmds []kernel.Command) (ev kernel.Event, err error) {
 	return r.life.acc.Submit(cmds)
 }
 
-// accumulateOutsideKernel stands for the accumulators' functions, which a module imports for its kernels' sake.
+// accumulateOutsideKernel implements the accumulator imports for a module's ordinary code, and traps. A module imports
+// these functions only so that its kernels can call them.
 func accumulateOutsideKernel(_ context.Context, r *run, _ api.Memory, _ []uint64) {
 	r.stop(sandbox.Trapped, "an accumulator was used outside a kernel; run the function through map")
 }

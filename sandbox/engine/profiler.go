@@ -25,7 +25,7 @@ type profiler struct {
 	began     time.Time
 	inDevice  time.Duration
 	submitted bool        // the guest has neither read nor waited since its last submission
-	own       profile.Run // has a row for each own kernel, whose commands the device counts together
+	own       profile.Run // a row for each own kernel; the device reports only their total
 }
 
 // profiled makes the device call with the given name report to the run's profiler, if there is one.
@@ -38,6 +38,8 @@ func profiled(name string, body hostFunc) hostFunc {
 	}
 }
 
+// record accounts for a device call that has just returned. The first read or wait after a submission counts as a
+// stall, and any other call but a submission as a transfer.
 func (p *profiler) record(call string, began time.Time) {
 	took := time.Since(began)
 	p.inDevice += took

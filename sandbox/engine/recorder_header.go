@@ -44,7 +44,7 @@ func recordedSpec(s sandbox.Spec) sandbox.Spec {
 	}
 }
 
-// matchesRecordedSpec reports whether the Spec in a transcript's header is that of this run. Release 1788ba84 also
+// matchesRecordedSpec reports whether the Spec in a transcript's header is that of this run. An earlier release also
 // recorded SaveLast and DeviceRequests, which cannot affect a replay, so any value of them matches.
 func matchesRecordedSpec(encoded []byte, run sandbox.Spec) bool {
 	var recorded sandbox.Spec

@@ -82,7 +82,8 @@ func (r *run) hasLargeState() bool {
 	return sum > largeState
 }
 
-// writeSnapshot also returns the state at which a durable service's part of the trace ends, or nil.
+// writeSnapshot writes the run's state to the output sandbox.Snapshot. For a durable service it also ends the current
+// part of the trace, and returns the trace's state there. For any other module that result is nil.
 func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) (traced *trace.State, _ error) {
 	if r.recorder != nil {
 		if err := r.recorder.w.Flush(); err != nil {

@@ -19,7 +19,7 @@ var errCannotCompute = errors.New(sandbox.WriteOutputs + " has no device here, s
 // only the inputs that it uses.
 type savedDevice struct {
 	real     Accelerator
-	computes bool // The real device does more than count the work.
+	computes bool // The real device executes kernels, and does not merely meter them.
 	host     sandbox.Host
 	held     kernel.Held // with the last handle and event that the guest has got
 	buffers  map[kernel.Buffer]*savedBuffer
@@ -87,6 +87,7 @@ func (d *savedDevice) Read(handle kernel.Buffer, off uint64, p []byte) error {
 	}
 }
 
+// readSnapshot fills p from a buffer that is still in the snapshot, starting at off. It caches the last chunk it read.
 func (d *savedDevice) readSnapshot(b *savedBuffer, off uint64, p []byte) error {
 	for len(p) > 0 {
 		i := off / copyChunk
@@ -123,6 +124,7 @@ func (d *savedDevice) onDevice(handle kernel.Buffer) (kernel.Buffer, error) {
 	return b.real, err
 }
 
+// copyToDevice allocates a buffer on the real device, and fills it from the snapshot.
 func (d *savedDevice) copyToDevice(b *savedBuffer) (kernel.Buffer, error) {
 	copied, err := d.real.Alloc(b.Size)
 	if err != nil {

@@ -8,13 +8,14 @@ import (
 // A SpillStore is a Host that keeps the parts of a run's files for which the engine has no memory. Without one, a write
 // beyond Config.Files fails. The guest cannot tell where a part is, so spilling changes neither fuel nor snapshots.
 type SpillStore interface {
-	// WritePage replaces the contents of a slot by at most frame.Page bytes. No bytes free the slot.
+	// WritePage replaces the contents of a slot with at most frame.Page bytes. Empty data frees the slot.
 	WritePage(slot uint32, data []byte) error
 	// ReadPage fills data with all that was last written to a slot.
 	ReadPage(slot uint32, data []byte) error
 }
 
-// residentPages is the size of a run's page cache. It lets a guest append to that many files in turn without a read.
+// residentPages is the number of pages in a run's page cache. A guest can append to that many files alternately without
+// any page being read back.
 const residentPages = 32
 
 // A spilledPage is a chunk of a file that lives in the SpillStore.

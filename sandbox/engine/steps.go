@@ -50,7 +50,7 @@ func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 	}
 }
 
-// endStep does all that follows a step, which took the given time.
+// endStep does the work between two steps, such as taking a snapshot. The step that has just ended lasted took.
 func (r *run) endStep(ctx context.Context, m *module, g api.Module, took time.Duration) error {
 	r.last.between.Store(true)
 	r.noteStep(took)
@@ -104,7 +104,7 @@ func (r *run) isLastChance(took time.Duration) bool {
 		time.Until(deadline) < 2*took+r.task.save.took+lastSaveMargin
 }
 
-// saveIfDue takes a snapshot if it is time for one. After the last one before a preemption, it ends the run.
+// saveIfDue takes a snapshot if one is due. If that snapshot is the last before a preemption, it also ends the run.
 func (r *run) saveIfDue(ctx context.Context, m *module, g api.Module, took time.Duration) error {
 	last := r.isLastChance(took)
 	if !last && !r.task.save.due(r) {

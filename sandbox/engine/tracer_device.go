@@ -61,7 +61,8 @@ func (d tracedDevice) create(size uint64, do func() (kernel.Buffer, error)) (ker
 	return b, err
 }
 
-// exceedsEarlierDevice reports whether the run that is being recomputed cannot have had room for another buffer.
+// exceedsEarlierDevice reports whether allocating size more bytes would exceed the device memory that the run being
+// recomputed can have had.
 func (d tracedDevice) exceedsEarlierDevice(size uint64) bool {
 	left := d.t.again.DeviceMemory
 	if left == 0 {

@@ -69,7 +69,7 @@ func List(b []byte) (*Listing, error) {
 // seek makes the scan read a range of the module again.
 func (s *scan) seek(r byteRange) { s.at, s.end = r.at, r.end }
 
-// reopenSection returns the number of a section's entries, which the scan then reads next.
+// reopenSection moves the scan to the first entry of a section, and returns the number of its entries.
 func (s *scan) reopenSection(id int) uint32 {
 	s.seek(s.info.sections[id])
 	if s.left() == 0 {
@@ -90,6 +90,7 @@ func (l *Listing) readExports() {
 	}
 }
 
+// readSegments fills l.Segments from the data section, and gives each segment its name from the name section.
 func (l *Listing) readSegments(names map[uint32]string) {
 	const DataSection, passive, withMemory = 11, 1, 2
 	s := l.scan

@@ -235,6 +235,8 @@ func (w *rewriter) ownExports() (out []byte, n uint32) {
 	return out, n
 }
 
+// newExports returns the rewritten export section. Besides the module's own exports, it has the counters of fuel and
+// call depth, the start function, and every mutable global.
 func (w *rewriter) newExports() []byte {
 	out, n := w.ownExports()
 	export := func(name string, kind Kind, x uint32) {

@@ -76,7 +76,7 @@ func (m SourceMap) Original(offset int) (int, bool) {
 type sourceMapper struct {
 	positions []position
 	first     int // index of the current function's first position
-	moved     int // number of positions that already allow for the fuel charges
+	moved     int // number of positions already shifted for the inserted fuel charges
 }
 
 // instruction records where an instruction begins in the function's code without fuel charges.

@@ -97,7 +97,7 @@ func (r *kernelReporter) Running(name string) {
 	}
 }
 
-// Wrong implements gpu.KernelWatcher. A dedicated worker has wrong kernels in its result instead.
+// Wrong implements gpu.KernelWatcher. A worker that is dedicated to a test reports wrong kernels in its result instead.
 func (r *kernelReporter) Wrong(name, why string) {
 	if !r.w.measures {
 		_ = r.w.conn.Send(frame.TypeKernel, 0, frame.Kernel{Device: r.device, Name: name, Wrong: clipText(why)})

@@ -16,9 +16,9 @@ const (
 	ioprioIdle      = 3 << 13
 )
 
-// prepareBackground returns a function that gives all present and future threads the lowest CPU and disk priority. It
-// must run before the process becomes undumpable, which gives its files in /proc to root. The function must run before
-// the seccomp filter is installed.
+// prepareBackground returns a function that gives all present and future threads the lowest CPU and disk priority.
+// prepareBackground must run before the process becomes undumpable, after which only root can open its files in /proc.
+// The returned function must run before the seccomp filter is installed.
 //
 // Every step is optional, because containers and emulators refuse some of them, and a task can run without any.
 func prepareBackground() (lowerPriority func()) {
@@ -44,8 +44,8 @@ func lowerAutogroup(autogroup *os.File) {
 		autogroup.Close()
 		return
 	}
-	// The kernel accepts one such write in 100 ms from all unprivileged processes together. The goroutine keeps a task
-	// from waiting for that, and ends with the process at the latest.
+	// The kernel accepts only one such write every 100 ms from all unprivileged processes together. Retrying in a
+	// goroutine keeps the task from waiting. The goroutine ends with the process at the latest.
 	go func() {
 		defer autogroup.Close()
 		for {

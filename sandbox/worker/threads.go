@@ -20,8 +20,8 @@ func limitThreads(n int) error {
 	return nil
 }
 
-// compileThreads returns engine.Config.CompileThreads. A tenant's module keeps the default, because nobody pays for
-// compiling, and a hostile function can take much memory on each thread.
+// compileThreads returns the value for engine.Config.CompileThreads. A tenant's module gets the small default, because
+// nobody pays for compiling, and a hostile function can take much memory on each thread.
 func compileThreads(s frame.Setup) int {
 	const memoryPerThread = 128 << 20
 	if !s.Trusted {

@@ -21,8 +21,8 @@ func pinToCPUs(n int) error {
 	return forEachThread(func(id int) error { return unix.SchedSetaffinity(id, &set) })
 }
 
-// forEachThread applies a setting that belongs to a thread, and that a new thread inherits. A pass that finds no new
-// thread has therefore covered them all.
+// forEachThread applies a per-thread setting to every thread of the process. It repeats until a pass finds no new
+// thread. That covers them all, because any later thread inherits the setting.
 func forEachThread(apply func(id int) error) error {
 	done := map[int]bool{}
 	for found := true; found; {

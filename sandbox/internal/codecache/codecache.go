@@ -44,7 +44,8 @@ type Cache struct {
 	// MaxSize is the number of bytes beyond which the least recently used entries are evicted.
 	MaxSize int64
 
-	// The pinned map has the digest of each Key that this process has used. A digest in a file cannot stop a forger.
+	// pinned has the digest of each entry that this process has used, by Key. Whoever can forge an entry can also forge
+	// the digest in its file, but not this copy in memory.
 	pinned sync.Map
 }
 
@@ -83,6 +84,7 @@ func (c *Cache) Load(key Key, dir string) error {
 	return nil
 }
 
+// unpack extracts an entry's tar archive into dir.
 func unpack(r io.Reader, dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -159,7 +161,8 @@ func pack(w io.Writer, dir string) error {
 	return errors.Join(err, archive.Close())
 }
 
-// prune ignores errors, because other processes prune too, and the next Store tries again.
+// prune evicts the least recently used entries beyond MaxSize, and removes leftover files. It ignores errors, because
+// other processes prune too, and the next Store tries again.
 func (c *Cache) prune() {
 	listed, _ := os.ReadDir(c.Dir)
 	var files []fs.FileInfo

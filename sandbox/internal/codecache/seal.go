@@ -29,7 +29,7 @@ func IsSealed(dir string) bool {
 }
 
 func markOf(dir string) (string, error) {
-	sum := crc32.NewIEEE() // wazero's files contain a CRC-32C of themselves, which would cancel out in another.
+	sum := crc32.NewIEEE() // Not CRC-32C: wazero's files embed their own, which would cancel out.
 	err := pack(sum, dir)
 	return filepath.Join(dir, fmt.Sprintf("%08x%s", sum.Sum32(), sealSuffix)), err
 }
