@@ -3,6 +3,16 @@
 // Apply is a pure function of state, ledger time and entry. It does not depend on Pebble, so it can be fuzzed,
 // checked against a reference model and run by an offline auditor. Package ledger stores what Apply returns, and no
 // other code computes balances. The functions are safe for concurrent use; Owners and PaymentState are not.
+//
+// # Terms
+//
+//   - The holdback is the share of a provider's pay that vests over time. With its bond, it is the collateral for
+//     fines.
+//   - A lease is drawn if it is selected for a check, a recomputation. The draw is open until the verdict.
+//   - A draw is delivered once the provider has uploaded the evidence that the check needs.
+//   - A challenge opens a dispute about a payout, which the keepers decide.
+//   - A level, such as LevelDelivery, is a version of the mesh's rules.
+//   - A team is a mesh of invited members, in which nothing costs anything.
 package account
 
 import (

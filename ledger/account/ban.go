@@ -139,7 +139,7 @@ func checkNotPassedOn(t entryContext, e record.Entry) error {
 	return rejectf(ErrAuthor, "%v", b)
 }
 
-// giverIn returns the key that could give credits to a party of its choice with an entry, or zero.
+// giverIn returns the key that could use an entry to pass credits to a party of its choice, or zero if there is none.
 func giverIn(t entryContext, e record.Entry) (none record.NodeID, _ error) {
 	switch {
 	case e.Transfer != nil, e.TopUp != nil && e.TopUp.Lease == record.Ref{}:

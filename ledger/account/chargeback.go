@@ -7,8 +7,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// The ledger cannot see the payment behind a chargeback. The rules in this file let the mint alone take back no more
-// than it has sold to the same account.
+// A chargeback takes credits back because the buyer's real payment was reversed, which the ledger cannot verify. The
+// rules in this file therefore let the mint, acting alone, take back no more than it has sold to the same account.
 
 // ErrNoPurchase is returned for a chargeback that neither a purchase nor the keepers back. It matches ErrAuthor.
 var ErrNoPurchase = fmt.Errorf("%w: no recorded purchase of the account covers the chargeback", ErrAuthor)
@@ -48,6 +48,8 @@ func (f *Effects) justifyChargeback(t entryContext, from record.NodeID, e record
 	return f.reversePurchase(t, from, *e.Chargeback)
 }
 
+// reversePurchase deducts a chargeback from the recorded purchase that it names. It fails if the purchase belongs to
+// another account, or too little of it is left.
 func (f *Effects) reversePurchase(s State, from record.NodeID, c record.Chargeback) error {
 	var p purchase
 	key := purchaseKey(c.Purchase)

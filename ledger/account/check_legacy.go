@@ -52,7 +52,8 @@ func (f *Effects) endLegacyCheck(t entryContext, l Lease) error {
 	return cmp.Or(err, f.releaseWithheld(t, l))
 }
 
-// endCheckAtLevelTrust is like endCheck, but the fees pay the checker as far as they reach.
+// endCheckAtLevelTrust is the older form of endCheck. The checker is paid from the mesh's account of fees, as far as
+// that has credits.
 func (f *Effects) endCheckAtLevelTrust(t entryContext, c record.Check, l Lease, job Job, refund repayment) error {
 	price, errPrice := f.chargeTenant(t, c, l, job)
 	to, errPayee := checkerAccount(t, c)

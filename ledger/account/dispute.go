@@ -177,8 +177,9 @@ func (d *Dispute) assess(t entryContext, ref record.Ref, l Lease) (err error) {
 	return nil
 }
 
-// payOfOtherDraws returns the part of an account's holdback that awaits the checks of other leases than the given one.
-// From LevelTeam on, a challenge spares it, so that each verdict can release or refund it.
+// payOfOtherDraws returns the part of an account's holdback that awaits the checks of leases other than the given one.
+// From LevelTeam on, a challenge does not freeze that part, so that each of those checks can still release or refund
+// it.
 func payOfOtherDraws(t entryContext, lease record.Ref, of record.NodeID) (record.Amount, error) {
 	level, errLevel := levelOf(t)
 	own, errOwn := drawOf(t, lease)

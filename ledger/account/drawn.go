@@ -24,13 +24,15 @@ type Draw struct {
 // IsOpen reports whether the lease was drawn and awaits its verdict.
 func (d Draw) IsOpen() bool { return d.Deadline != 0 && !d.Ended }
 
-// IsAbandoned reports whether the job's gateways have let the deadline pass, so that anyone may record DefaultResult.
-// They get as long as keepers get for a ruling, or a provider that withholds its evidence could forestall its fine.
+// IsAbandoned reports whether the job's gateways have recorded no verdict for so long that anyone may record
+// DefaultResult. After the deadline, they get as much time as keepers get for a ruling. Without that time, a provider
+// that withholds its evidence could record the default first, and escape its fine.
 func (d Draw) IsAbandoned(now record.Millis) bool {
 	return d.IsOpen() && now > d.Deadline+record.Judging
 }
 
-// DefaultResult returns the verdict on an abandoned draw. It pays exactly for delivered work, and fines nobody.
+// DefaultResult returns the verdict on an abandoned draw. The provider is paid if and only if the result may stand
+// without a check, and nobody is fined.
 func (d Draw) DefaultResult() record.CheckResult {
 	if d.maySkip() {
 		return record.CheckSkipped
@@ -58,7 +60,7 @@ func (o OpenDraws) Sum() DrawTotal {
 	return DrawTotal{o.Undelivered.Count + o.Delivered.Count, o.Undelivered.Held + o.Delivered.Held}
 }
 
-// totalOf returns the total that counts an open draw.
+// totalOf returns the total to which the open draw d belongs.
 func (o *OpenDraws) totalOf(d Draw) *DrawTotal {
 	if d.Delivered {
 		return &o.Delivered
@@ -93,8 +95,9 @@ func (f *Effects) setDraw(s State, l Lease, d Draw) error {
 	return cmp.Or(errDraw, errOpen)
 }
 
-// awaitCheck marks the lease that an entry settles as drawn. Its pay would be split into the given earnings and
-// holdback. The result is the part of the earnings that is held until the check.
+// awaitCheck marks the lease that an entry settles as drawn. Without a check, its pay would be split into earned, which
+// the provider gets at once, and held, which vests. awaitCheck returns how much of earned is withheld until the
+// verdict.
 func (f *Effects) awaitCheck(t entryContext, earned, held record.Amount) (record.Amount, error) {
 	l := f.LeaseAfter
 	l.DrawnOn = Day(t.now)
@@ -201,7 +204,8 @@ func (f *Effects) releaseWithheld(s State, l Lease) error {
 	return err
 }
 
-// priceOfDraw returns what the check of a lease earns, given the price of a whole one.
+// priceOfDraw returns what the check of a lease earns, given the price of recomputing the whole task. A check of only
+// some parts earns their share, and a default verdict earns nothing.
 func priceOfDraw(t entryContext, c record.Check, job Job, whole record.Amount) (record.Amount, error) {
 	d, err := drawOf(t, c.Lease)
 	switch {

@@ -131,8 +131,8 @@ func rule(t entryContext, e record.Entry) (Effects, error) {
 	return f, cmp.Or(err, f.countFindings(t, x.Provider, -1), f.endForfeit(t, l, r.Lease))
 }
 
-// fineOf returns the fine for a wrong result with the given payout. It spares the pay of open draws, which their
-// tenants may get back.
+// fineOf returns the fine for a wrong result with the given payout. The fine never takes the pay of leases that await
+// their check, because that may have to be refunded to their tenants.
 func fineOf(s State, of record.NodeID, paid record.Amount) (record.Amount, error) {
 	have, errHave := collateral(s, of)
 	draws, errDraws := openDrawsOf(s, of)

@@ -43,8 +43,9 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 	return f, err
 }
 
-// excuse gives a task another attempt without using a retry, if its gateway has asked for the interim receipt. A
-// durable service that has been saved gets all its retries back, because it may outlive any number of providers.
+// excuse decides whether a settled lease counts against the task's retries. It does not if the gateway has preempted or
+// moved the task. A durable service whose lease ends at a snapshot gets all its retries back, because it may outlive
+// any number of providers.
 func (f *Effects) excuse(level record.Level, job Job, e record.Settle) error {
 	f.TaskAfter.Renewable = e.Receipt.Value.End == record.Saved
 	switch {

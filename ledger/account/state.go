@@ -77,7 +77,8 @@ type TaskState struct {
 	Rejected uint32 `cbor:"6,keyasint,omitempty" json:"rejected,omitempty"`
 	// Moved counts the task's leases that its gateway ended for being slow.
 	Moved uint32 `cbor:"7,keyasint,omitempty" json:"moved,omitempty"`
-	// Saved counts the other leases up to the last that ended as record.Saved. Renewable is set if that is the latest.
+	// Saved is the number of leases that do not count against the retries because a lease has since ended at a snapshot
+	// (record.Saved). It excludes those counted above. Renewable is set if the latest lease ended in that way.
 	Saved     uint32 `cbor:"8,keyasint,omitempty" json:"saved,omitempty"`
 	Renewable bool   `cbor:"9,keyasint,omitempty" json:"renewable,omitempty"`
 }

@@ -119,8 +119,8 @@ func Post(party record.NodeID, e Entry) (Line, error) {
 	return l, nil
 }
 
-// workAmounts holds what a party has paid and earned for work in one entry. They are never set off against each other,
-// so a tenant whose own node has run its task books both.
+// workAmounts holds what a party has paid and earned for work in one entry. The two are never netted, so a tenant whose
+// own node has run its task books both.
 type workAmounts struct {
 	paid, fees int64 // the fees are a part of what is paid
 	earned     int64 // negative if pay is taken back, or passes from a node to its owner
