@@ -169,7 +169,8 @@ func (s *session) finish() error {
 	return s.saveCheckpoint()
 }
 
-// canSaveCheckpoint keeps a checkpoint that passes through the task's memory from costing the run its adapter.
+// canSaveCheckpoint reports whether writing the checkpoint is safe. Without device requests, it passes through the
+// task's memory, and a large one could exhaust that and so lose the run's adapter too.
 func (s *session) canSaveCheckpoint() bool {
 	const maxInMemory = 128 << 20
 	_, size := s.OutputBytes()

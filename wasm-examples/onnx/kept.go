@@ -32,7 +32,8 @@ func newKeptStates(session *onnx.Session, plan job.KeepPlan, flags job.Flags) *k
 	return k
 }
 
-// observe takes the lines of the samples that have just run. A point may follow only the last of them.
+// observe takes the lines of metrics of the samples that have just run, and saves the checkpoints that the plan
+// selects. A point of the plan may lie only after the last of these samples.
 func (k *keptStates) observe(lines []byte, isLast bool) error {
 	names, err := k.selected(lines)
 	if err != nil {
@@ -69,7 +70,8 @@ func (k *keptStates) keep(names []string) error {
 	return nil
 }
 
-// replay repeats the decisions of another rank from all of its lines. The caller must then fill the variables.
+// replay repeats another rank's decisions about which checkpoints to keep, from all its lines of metrics. The caller
+// must then copy the checkpoints' variables from that rank.
 func (k *keptStates) replay(log []byte) error {
 	clear(k.valid)
 	k.selector = k.plan.NewSelector()

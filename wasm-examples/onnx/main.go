@@ -91,6 +91,8 @@ type task struct {
 	tensors         tensorLog
 }
 
+// start reads the flags and the inputs, and returns the task to run: the tensor service if there is a file of requests,
+// and otherwise the model on this shard's samples.
 func start() (stepper, error) {
 	ballast = make([]byte, 8<<20)
 	var flags job.Flags
@@ -205,7 +207,8 @@ func (t *task) advance() (more bool, err error) {
 	case t.hasState && t.session.IsConsistent():
 		return false, errors.Join(err, t.finish())
 	}
-	// Any file would take the place of the last snapshot, which has a whole state besides its checkpoints and tensors.
+	// The state is not saved here. Any saved file would be taken in place of the last snapshot, which has a consistent
+	// state as well as the checkpoints and tensors.
 	return false, errors.Join(err, t.outputs.flush(t.job, t.session))
 }
 

@@ -90,8 +90,9 @@ func (r *rank) stepEnd() int {
 	return end
 }
 
-// runStepOrUndo sets the variables that follow rank 0 back if a step fails. Samples change them before the exchange, so
-// a repeated step would otherwise count its batch twice in batch statistics.
+// runStepOrUndo runs a step, and restores the variables of Division.FromFirst if the step fails. Samples change those
+// variables before the ranks exchange them, so a repeated step would otherwise count its batch twice in batch
+// statistics.
 func (r *rank) runStepOrUndo() error {
 	if r.backup == nil {
 		for i, v := range job.Named(r.session.Variables(), r.job.Division.FromFirst) {
@@ -225,7 +226,7 @@ func (r *rank) commit(done int, log []byte) error {
 
 // A standing is what a rank tells the others about its state.
 type standing struct {
-	Done        int64 // -1 if its variables are torn
+	Done        int64 // -1 if a failed step has left its variables inconsistent
 	LogBytes    int64
 	TensorBytes uint64
 }

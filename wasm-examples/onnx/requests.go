@@ -19,6 +19,7 @@ type requestTask struct {
 	replies  *os.File
 }
 
+// startRequests starts the tensor service, and opens the files of its requests and replies.
 func startRequests(flags job.Flags) (*requestTask, error) {
 	if guest.Checking() != nil {
 		return nil, errors.New("the messages of a service depend on each other, so they cannot be divided")

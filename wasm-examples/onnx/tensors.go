@@ -52,6 +52,7 @@ func (l *tensorLog) extend(size uint64) ([]onnx.Variable, error) {
 	return l.ranges(from, l.size), err
 }
 
+// append writes some pieces to the end of the log on the device.
 func (l *tensorLog) append(pieces [][]byte) error {
 	for _, data := range pieces {
 		ranges, err := l.extend(uint64(len(data)))

@@ -18,7 +18,8 @@ import (
 const (
 	// maxQuoted is the size in bytes of the longest request that is remembered as it is.
 	maxQuoted = 256
-	// maxHashed is that of the longest request that is counted. Hashing 1 GiB in the sandbox would take minutes.
+	// maxHashed is the size in bytes of the longest request that is counted. Hashing 1 GiB in the sandbox would take
+	// minutes.
 	maxHashed = 64 << 20
 )
 
@@ -41,6 +42,8 @@ func serve() {
 	})
 }
 
+// count increments the counter of a call's request on the device, and returns the reply: the new count, or why the
+// request cannot be counted.
 func count(call *guest.Call) []byte {
 	if call.Size() > maxHashed {
 		return fmt.Appendf(nil, "too large: the service counts requests of up to %d MiB\n", maxHashed>>20)
