@@ -21,7 +21,7 @@ type npySource struct {
 	path     string
 	header   npy.Header
 	contents io.ReaderAt
-	offset   int64  // of the first element in contents
+	offset   int64  // position of the first element in contents
 	run      runner // is nil unless wide types are kept
 
 	// input names the task's input that holds the contents uncompressed, from inputOffset on. It may be empty.

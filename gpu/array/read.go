@@ -119,7 +119,7 @@ func (a *Array) readComplex(start, n int) []complex64 {
 	return elements
 }
 
-// As in NumPy, an array of more than maxPrinted elements shows only so many at each end of an axis.
+// As in NumPy, an array of more than maxPrinted elements shows only printedEdge elements at each end of an axis.
 const maxPrinted, printedEdge = 1000, 3
 
 // String returns the elements in brackets, or the error of a failed array.

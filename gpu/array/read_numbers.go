@@ -11,7 +11,7 @@ import (
 
 type number interface{ ExactElement | int32 | float32 }
 
-// readWide returns n elements from start on, whose size is that of T.
+// readWide returns n elements of a wide array from start on. The array's elements must have the size of T.
 func readWide[T ExactElement](a *Array, start, n int) []T {
 	elements := make([]T, n)
 	a.wide.words.Read(start*a.dtype.wideSize()/wordSize, reinterpret[byte](elements))

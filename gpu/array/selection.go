@@ -18,7 +18,7 @@ type selection struct {
 
 	pickedAxes []int  // of the view
 	rows       *Array // is nil if the index has no arrays
-	place      int    // the axis of the result at which those of rows begin
+	place      int    // where the axes of rows begin among the result's axes
 }
 
 // fewAxes is the number of axes for which a selection needs only one allocation.
@@ -194,7 +194,7 @@ func (s *selection) picked() matrixForm {
 
 // A matrixForm turns an array into a matrix and back. Some axes make up the rows, and the others the columns.
 type matrixForm struct {
-	axes, shape   []int // with those of the rows first
+	axes, shape   []int // the axes that form the rows come first
 	rows, columns int
 }
 

@@ -17,7 +17,7 @@ const leafRows = 8 * block
 type reflection struct {
 	// Each leaf's factor is I - wᵀ·v. Both have the shape [leaves, block, leafRows].
 	v, w *array.Array
-	next *reflection // of the leaves' triangles, or nil if there is only one
+	next *reflection // factors the leaves' triangles; nil if there is only one leaf
 }
 
 // factorPanel factors a matrix with at most a block of columns.

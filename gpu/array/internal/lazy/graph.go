@@ -68,7 +68,7 @@ type Tensor struct {
 	node    *node     // is nil if the result was taken for a temporary, and has to be computed again
 	inputs  []*Tensor // kept only while the result may have to be computed again
 	room    [maxOperands]*Tensor
-	token   *runToken // of the run that has speculated on it, or nil
+	token   *runToken // set if a speculative run has treated the tensor as a temporary
 	isNamed bool      // the program uses it beyond one expression, so it is no temporary
 
 	words atomic.Pointer[Tensor] // the result of ToWords, or nil
@@ -79,8 +79,8 @@ type recipe struct {
 	shape   []int
 	len     int
 	kind    kind
-	compute computeFunc // of a view or a general operation
-	op      *operation  // of an elementwise operation or a constant
+	compute computeFunc // set for a view or a general operation
+	op      *operation  // set for an elementwise operation or a constant
 }
 
 // A kind says how the graph computes a node.
@@ -110,7 +110,7 @@ type node struct {
 
 	value   *machine.Value // the result, once it is computed
 	isDense bool           // The value is in row-major order, without gaps.
-	term    term           // of an elementwise node or a constant, as long as it has no value
+	term    term           // valid for an elementwise node or a constant, until it has a value
 }
 
 // A computeFunc issues the commands of a node. It may donate its inputs, which lets the machine overwrite them. It must

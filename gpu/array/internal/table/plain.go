@@ -7,7 +7,7 @@ import (
 
 // Most rows of a large table are plain: they have only numbers such as -1.5e3, with one separator between them. This
 // file converts such a row in one pass over its bytes, at a fraction of the general CSV parser's cost. It leaves any
-// other row to that path, so it needs to know neither the other forms nor the errors.
+// other row to that parser, so it needs to know neither the other forms nor the errors.
 
 // traits are the properties of a number that the first pass takes note of.
 type traits uint8

@@ -28,7 +28,7 @@ type recordReader struct {
 	line      int // of the last row
 	wholeSize int // the bytes of the whole lines that parse may read, or zero if they have not been counted
 
-	emptyRows  tally // that have separators or quotes, but no values
+	emptyRows  tally // rows that have separators or quotes, but no values
 	blankLines tally // between two rows
 }
 

@@ -34,7 +34,7 @@ type Table struct {
 	floats     floatLimits
 
 	records *recordReader
-	values  []float64 // of the current row if that is plain, or nil
+	values  []float64 // the current row's values if the row is plain, or nil
 	cells   []string  // of any other row
 	rowEnd  int       // the row-major position after the current row
 }
