@@ -6,7 +6,7 @@ import "encoding/binary"
 type Batch struct {
 	First, Items uint32
 	Uniforms     []uint64
-	Rows         []byte // from that of the first item on
+	Rows         []byte // the rows of these items, starting with that of First
 	Inputs       []byte
 	Cells        []int64 // No other batch may use these at the same time.
 	Report       *Report

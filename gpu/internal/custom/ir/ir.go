@@ -65,7 +65,7 @@ type Reg int32
 type Register struct {
 	Type    Type
 	IsConst bool
-	Bits    uint64 // of a constant, extended with zeros
+	Bits    uint64 // a constant's value, extended with zeros
 }
 
 // An Op is the operation of an instruction. Unless its comment says otherwise, it assigns Dst from A, or from A and B,
@@ -146,7 +146,8 @@ func (c Cond) Not() Cond {
 	return c
 }
 
-// A Window is a range of memory that an item can address. An access is aligned to its size, or to 4 if that is 8.
+// A Window is a range of memory that an item can address. An access is aligned to its size, except that one of 8 bytes
+// is aligned only to 4.
 type Window uint8
 
 // These are the windows.

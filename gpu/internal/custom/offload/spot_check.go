@@ -13,8 +13,8 @@ import (
 
 const (
 	maxSpotItems = 4
-	// A spot check may take the interpreter this share of a command's fuel, or leastSpotFuel if that is more. The
-	// interpreter is some ten thousand times slower than a GPU.
+	// A spot check may use 1/spotShare of a command's fuel, or leastSpotFuel if that is more. It runs in the
+	// interpreter, which is some ten thousand times slower than a GPU.
 	spotShare     = 1 << 14
 	leastSpotFuel = 1 << 14
 	// pageSize is how many bytes of the inputs are fetched at a time, and maxPages how often that may happen.

@@ -69,8 +69,8 @@ type entry[K any] struct {
 	arguments int // -1 if the module is no kernel
 }
 
-// Get returns the compiled form of a module. It is not valid if the module is no kernel that takes these uniforms.
-// The error is that of Compile.
+// Get returns the compiled form of a module. The result valid is false unless the module is a kernel that takes these
+// uniforms. Any error comes from Compile.
 func (c *Cache[K]) Get(code []byte, uniforms []uint64) (k K, valid bool, err error) {
 	e, ok := c.entries[string(code)]
 	if !ok {

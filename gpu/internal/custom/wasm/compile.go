@@ -22,7 +22,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// These are the addresses of the windows after that of the constants.
+// These are the addresses at which the windows begin. The window of constants lies below them.
 const (
 	StackAddress  = 0x1000_0000
 	RowAddress    = 0x2000_0000
@@ -73,7 +73,7 @@ type call struct {
 	body   *body
 	locals []ir.Reg // their current values
 	base   int      // the index of the function's own block in compiler.blocks
-	site   int      // that of the call instruction, or -1
+	site   int      // the site of the call instruction, or -1
 }
 
 // Compile returns the program of a kernel. Its error is an *Error.

@@ -11,7 +11,7 @@ type block struct {
 	signature signature
 	isLoop    bool
 	label     uint32
-	height    int // of the stack below the block's operands
+	height    int // height of the stack below the block's operands
 	next      int // the index of its next else or end
 
 	edges []edge // the paths to the end of a block that is not a loop
@@ -30,7 +30,7 @@ type block struct {
 // An edge is a path to the end of a block.
 type edge struct {
 	place  int      // where the path can assign variables
-	values []ir.Reg // of the locals, and then of the block's results
+	values []ir.Reg // the locals' values, followed by the block's results
 }
 
 // A branch is the state in which the second part of an if starts.
