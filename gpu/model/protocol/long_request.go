@@ -2,9 +2,9 @@ package protocol
 
 import "github.com/fxamacker/cbor/v2"
 
-// MaxPromptBytes returns the limit on an encoded request, and on its text after the chat template, for a context of so
-// many tokens. It bounds the time and the memory of the tokenizer. A token has about four bytes, so the context is the
-// tighter limit for ordinary text, up to a million tokens.
+// MaxPromptBytes returns the limit on an encoded request, and on its text after the chat template, for a context of the
+// given number of tokens. It bounds the time and the memory of the tokenizer. A token has about four bytes, so the
+// context is the tighter limit for ordinary text, up to a million tokens.
 func MaxPromptBytes(context int) int {
 	const bytesPerToken, least = 32, 512 << 10
 	return max(least, bytesPerToken*min(context, LargestPrompt/bytesPerToken))

@@ -16,7 +16,7 @@ import (
 const (
 	wordBytes          = contract.WordBytes
 	messageHeaderBytes = 5 * wordBytes
-	// maxCommands and maxOperands bound the memory of a parsed message, which exceeds that of its words.
+	// maxCommands and maxOperands bound the memory of a parsed message, which is more than the message's own size.
 	maxCommands = 1 << 19
 	maxOperands = 1 << 21
 )

@@ -87,7 +87,7 @@ func readExamples(open llm.Opener, name string, copyTo io.Writer) ([]dataset.Exa
 	return all, nil
 }
 
-// splitData holds examples out for validation, unless that has an input of its own.
+// splitData holds some examples out for validation, unless the job has a separate input for validation.
 func (r *Run) splitData() {
 	o, hasInput := r.options, r.validation.examples != nil
 	wanted := int(o.Holdout * float64(len(r.train.examples)))

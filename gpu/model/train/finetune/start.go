@@ -37,7 +37,7 @@ func (r *Run) readStart(open llm.Opener, model *gguf.File) (restore func() error
 	return func() error { return r.net.SetAdapter(a) }, err
 }
 
-// The optional function returns nil for an input that the job lacks.
+// optional opens an input, and returns nil without an error if the job lacks it.
 func optional(open llm.Opener, name string) (*io.SectionReader, error) {
 	f, err := open(InputDir + name)
 	if errors.Is(err, fs.ErrNotExist) {
