@@ -16,7 +16,7 @@ import (
 // A KernelWatcher is told which of a device's fast kernels, its tuned implementations, is running. Its methods must not
 // use the device.
 type KernelWatcher interface {
-	// Running says that until the next call, a fault is that of the named fast kernel. The empty name means none.
+	// Running says that until the next call, any fault is caused by the named fast kernel. The empty name means none.
 	Running(name string)
 	// Wrong says that a fast kernel has given wrong results in its trial.
 	Wrong(name, why string)

@@ -28,7 +28,7 @@ func (c *cache) missRate(distance float64) float64 { return min(1, max(0, distan
 // A traffic counts the bytes of a launch.
 type traffic struct {
 	l2, memory float64
-	missRate   float64 // of the reads from the L2 cache
+	missRate   float64 // share of the reads from the L2 cache that miss
 }
 
 // run returns the memory traffic of a launch, of which wave work-groups run at a time. An access can miss for three

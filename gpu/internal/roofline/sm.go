@@ -8,9 +8,9 @@ import (
 // These are the parts of an SM that can limit a kernel.
 const (
 	issue     = iota // instructions of a warp
-	float            // those of float32 arithmetic
-	logic            // those of integer logic and comparisons
-	special          // those of special functions and conversions
+	float            // the units for float32 arithmetic
+	logic            // the units for integer logic and comparisons
+	special          // the units for special functions and conversions
 	loadStore        // wavefronts
 	tensor           // int8 multiply-adds
 )
@@ -20,9 +20,9 @@ type pipes [tensor + 1]float64
 
 // A group is the mean work-group of a launch on one generation of SMs. Its times are in cycles.
 type group struct {
-	busy      float64 // for which it occupies the SM's busiest pipe
-	warm      float64 // that it takes alone on an SM, if the L2 cache has all its data
-	cold      float64 // that it takes if the cache has none
+	busy      float64 // time for which it occupies the SM's busiest pipe
+	warm      float64 // time that it takes alone on an SM, if the L2 cache has all its data
+	cold      float64 // the same time if the cache has none of its data
 	imbalance float64 // see profile
 	resident  float64 // work-groups that fit on an SM
 }

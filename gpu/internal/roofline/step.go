@@ -33,7 +33,7 @@ func (s Step) Seconds() float64 {
 	return seconds
 }
 
-// Report describes a step of so many tokens, and its most expensive kernels.
+// Report describes a step of the given number of tokens, and its most expensive kernels.
 func (s Step) Report(tokens int) string {
 	const shown = 16
 	var b strings.Builder

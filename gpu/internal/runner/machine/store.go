@@ -16,7 +16,7 @@ type Store struct {
 
 	device  *relocator
 	pool    *pool
-	serials int // of the frozen tensors so far
+	serials int // the last serial number given to a frozen tensor
 
 	// These fields describe the current run. They are in the Store so that their memory is reused.
 	runs      int

@@ -94,7 +94,7 @@ func ReadModel(file io.ReaderAt, size int64) (*Model, error) {
 
 func isDefault(domain string) bool { return domain == "" || domain == "ai.onnx" }
 
-// opset notes the version in an OperatorSetIdProto, unless the runner ignores that of its domain.
+// opset records the version in an OperatorSetIdProto, unless it is for a domain whose version the runner ignores.
 func (d *decoder) opset(f field, m *Model) {
 	domain, version := "", 0
 	d.message(f, func(f field) {
