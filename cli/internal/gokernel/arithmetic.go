@@ -236,6 +236,7 @@ func (t *translator) convert(o operand, typ types.Type) operand {
 	return t.as(o, typ)
 }
 
+// convertNumber converts one scalar between two of Go's integer or float types.
 func convertNumber(x term, from, to types.BasicKind) term {
 	kind := valueTypeOf(to)
 	var unsignedSource, wideSource opcode

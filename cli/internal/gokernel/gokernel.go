@@ -48,7 +48,7 @@ const spacedMarker = "// idlemesh:kernel"
 
 // A Kernel is a translated function.
 type Kernel struct {
-	// Name is that of the function's symbol, without the prefix "main.".
+	// Name is the name of the function's symbol, without the prefix "main.".
 	Name string
 	// Code is a module that custom.Check accepts.
 	Code []byte

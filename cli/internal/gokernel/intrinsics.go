@@ -28,7 +28,7 @@ func (t *translator) intrinsic(f *closure, arguments []operand) (results []opera
 	return []operand{scalar(signature.Results().At(0).Type(), x)}, true
 }
 
-// isInside reports whether the current frame is that of a given function.
+// isInside reports whether the innermost call that is being inlined is of the given function.
 func (t *translator) isInside(path, function string) bool {
 	decl := t.source(path).functions[function]
 	return decl != nil && t.frame.body == decl.Body

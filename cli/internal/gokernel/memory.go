@@ -31,7 +31,7 @@ const nilAddress = math.MaxUint32
 // A region holds what is known about the target of a pointer.
 type region struct {
 	window     window
-	depth      int // of the innermost scope whose variables it may point to
+	depth      int // depth of the innermost scope whose variables the pointer may point to
 	isReadOnly bool
 	mayBeNil   bool
 }

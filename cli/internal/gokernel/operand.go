@@ -79,7 +79,7 @@ func (t *translator) element(array operand, index term) operand {
 	return operand{typ: typ.Elem(), address: t.inMemory(array).element(index, sizeOf(typ.Elem()))}
 }
 
-// inMemory returns the address of a variable, or that of a copy of a value.
+// inMemory returns the address of an operand. An operand that is only a value is first copied to memory.
 func (t *translator) inMemory(o operand) *address {
 	if o.address != nil {
 		return o.address

@@ -56,6 +56,7 @@ type source struct {
 	usage     usage
 }
 
+// newProgram reads the packages of a build from the output of go list. It does not read their sources yet.
 func newProgram(listing []byte, overlay map[string]string) (*program, error) {
 	p := &program{
 		byPath: map[string]*listedPackage{}, overlay: overlay, positions: token.NewFileSet(), sources: map[string]*source{},

@@ -38,8 +38,8 @@ type term struct {
 	isExact bool // The conversion to narrow loses nothing.
 
 	region   region   // of a pointer
-	target   *operand // of a pointer to a variable that is not in memory, which has no code
-	function *closure // of a function value, which has no code
+	target   *operand // set, instead of code, for a pointer to a variable that is not in memory
+	function *closure // set, instead of code, for a function value
 }
 
 func constant(kind valueType, bits uint64) term {

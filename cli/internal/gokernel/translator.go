@@ -76,13 +76,13 @@ type frame struct {
 	pkg       *source
 	function  *types.Func // nil for a function literal or an initializer
 	body      ast.Node
-	depth     int    // of the scope that the call has opened, if any
+	depth     int    // depth of the scope that the call has opened, if any
 	calls     string // the positions of the calls that lead here
 	caller    *frame
 	enclosing *frame // of a function literal
 	types     typeArguments
 	variables map[types.Object]operand
-	counters  map[types.Object]bool // of for statements that are translated like range clauses
+	counters  map[types.Object]bool // the counters of for loops that are translated like range clauses
 	hoisted   map[ast.Expr][]operand
 
 	results []operand
