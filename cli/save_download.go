@@ -22,7 +22,7 @@ const (
 
 // An outputFile is an output or a stream of a task.
 type outputFile struct {
-	original, name string // in the task, and on this machine
+	original, name string // the file's name in the task, and on this machine
 	blob           record.Blob
 	isStream       bool
 	err            error // why the file was not saved

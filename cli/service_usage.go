@@ -20,7 +20,7 @@ type meteredRun struct {
 	fuel     uint64
 	wall     uint64 // in ms
 	rented   uint64 // ms of waiting that paid rent
-	// The paysWork field is set if work, and not rent, has set the price of a receipt.
+	// paysWork is set if some receipt was priced by its work, and not by the rent for its waiting time.
 	paysWork bool
 }
 
@@ -116,8 +116,8 @@ func (o outcome) serviceBasis() string {
 	return ledgerview.ForRent
 }
 
-// endsAtCheckpoint reports whether a job's outputs are those of its checkpoints even without --latest. A durable
-// service has no others when it has reached its time limit.
+// endsAtCheckpoint reports whether a job's outputs must come from its last checkpoints even without --latest. That is
+// so for a durable service that has reached its time limit, which has no other outputs.
 func endsAtCheckpoint(info wire.JobInfo) bool {
 	return info.Stopped() || info.Terms.IsDurable() && info.Reason == record.Finished
 }

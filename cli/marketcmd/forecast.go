@@ -28,7 +28,7 @@ type forecastView struct {
 	Duration     *[2]float64  `json:"duration_s,omitempty"` // on the fastest and the slowest node that fits
 	DeviceMemory uint64       `json:"device_memory_bytes,omitempty"`
 	Upload       *uint64      `json:"upload_bytes,omitempty"`
-	Fetch        uint64       `json:"hub_bytes,omitempty"`          // that the gateway gets from the hub instead
+	Fetch        uint64       `json:"hub_bytes,omitempty"`          // bytes fetched from the hub, not uploaded
 	Room         uint64       `json:"free_storage_bytes,omitempty"` // in the account's quota, before the upload
 	Refusal      *refusalView `json:"refusal,omitempty"`
 	Checks       string       `json:"checks,omitempty"`        // noChecks, wholeChecks or partChecks

@@ -57,8 +57,8 @@ func Language(dir string) string {
 	return ""
 }
 
-// Install is like Create, but also adds the SDK to a Go module, and updates that of a project. An earlier SDK may hold
-// the user's edits, so it is moved to the directory that Install returns.
+// Install is like Create, but also adds the SDK to a Go module, and updates the SDK of an existing project. An earlier
+// SDK may hold the user's edits, so it is moved to the directory that Install returns.
 func Install(dir, language string) (previous string, _ error) {
 	tree, err := sdkOf(language)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 type Products struct {
 	Precision kernel.Precision
 
-	flop  uint64      // of all kernels in the traced runs
-	large kernel.Cost // of their large products in int8
+	flop  uint64      // total over all kernels in the traced runs
+	large kernel.Cost // cost of their large matmuls in int8
 }
 
 // NewProducts describes traced runs whose kernels have the given FLOP, and whose large matmuls the given cost in int8.

@@ -90,7 +90,7 @@ func (d *onnxJob) estimate(j *job.Job, shapes []int, problems *problemList) {
 type trace struct {
 	onnx.Estimate
 	variables   []onnx.Variable
-	tensorBytes map[int]uint64 // that each sample returns besides its metrics
+	tensorBytes map[int]uint64 // bytes that each sample returns besides its metrics
 	// The largestBatch field is the first dimension of the first input, which by convention counts the examples.
 	largestBatch int
 }

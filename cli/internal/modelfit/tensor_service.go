@@ -28,7 +28,7 @@ const (
 // The tensorNeeds type describes the first messages of a tensor service, from which its later needs are extrapolated.
 // Sizes are in bytes.
 type tensorNeeds struct {
-	state    uint64 // of the tensors that are not frozen
+	state    uint64 // total size of the tensors that are not frozen
 	replies  uint64
 	requests uint64 // of the file
 }
