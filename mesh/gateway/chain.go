@@ -9,8 +9,8 @@ import (
 // This file follows a durable service through its chain of leases; see plan.Chain. The ledger says which snapshot is
 // the service's state, so a restart and a takeover need nothing else.
 
-// keepStateLocked makes the job's latest settled snapshot that of its task. It reports false while that snapshot has
-// yet to be copied here. The task must not start then, because it would lose its state.
+// keepStateLocked makes the job's latest settled snapshot the one from which its task resumes. It reports false while
+// that snapshot has yet to be copied here. The task must not start then, because it would lose its state.
 func (g *Gateway) keepStateLocked(j *job) bool {
 	if !j.signed.Value.IsDurable() || !g.env.IsReady() {
 		return !j.signed.Value.IsDurable()

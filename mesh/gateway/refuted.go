@@ -51,8 +51,9 @@ func (g *Gateway) stopIfRefuted(a *attempt) {
 	g.env.Work.Go(func(ctx context.Context) { _ = g.stop(ctx, a.Lease, 1) })
 }
 
-// discardIfRefutedLocked forgets the snapshot of a task that is about to be leased, if that holds rejected work. Its
-// record goes too, or a restart of the gateway would take it for the state of the new run.
+// discardIfRefutedLocked forgets the snapshot of a task that is about to be leased, if the snapshot holds rejected
+// work. It also removes the snapshot's record on disk. Otherwise a restarted gateway would take it for the new run's
+// state.
 func (g *Gateway) discardIfRefutedLocked(j *job, shard uint32) {
 	if s := j.tasks[shard].snapshot; s != nil && j.isRefutedLocked(shard, s) {
 		j.tasks[shard].snapshot = nil

@@ -16,7 +16,7 @@ import (
 // A Journal is the write-ahead log of a Log, which serialises its use. Each record is a length, its complement, and an
 // entry under AES-GCM.
 type Journal struct {
-	Path string   // of a file that is empty at first
+	Path string   // the journal's file, which is empty at first
 	Key  [32]byte // random
 }
 
@@ -29,7 +29,7 @@ type entry struct {
 	// Chunk holds all messages that were in no chunk before.
 	Chunk    *record.Blob `cbor:"4,keyasint,omitempty"`
 	Response trace.Digest `cbor:"5,keyasint,omitzero"`
-	Index    int          `cbor:"6,keyasint,omitempty"` // of the lease's message that Response answers
+	Index    int          `cbor:"6,keyasint,omitempty"` // which of the lease's messages Response answers
 }
 
 func (e entry) isResponse() bool { return e.Response != trace.Digest{} }

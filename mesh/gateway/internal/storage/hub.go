@@ -207,7 +207,7 @@ type hubTable struct {
 	mu       sync.Mutex
 	fetching []record.NodeID
 	hour     record.Millis
-	bytes    map[record.NodeID]int64 // that each account has requested in that hour
+	bytes    map[record.NodeID]int64 // bytes that each account has requested in that hour
 }
 
 // begin reports whether an account may start a fetch now. If so, the caller must call end.

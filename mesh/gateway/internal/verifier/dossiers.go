@@ -16,8 +16,8 @@ const dossiersDir = "dossiers"
 // A dossier names the blobs that a lease's check needs and that its receipt does not lead to.
 type dossier struct {
 	Job    record.Ref             `cbor:"1,keyasint"`
-	Origin storage.Snapshot       `cbor:"2,keyasint"` // from which the lease resumed
-	States map[uint64]record.Blob `cbor:"3,keyasint"` // that the provider has delivered, by step
+	Origin storage.Snapshot       `cbor:"2,keyasint"` // the snapshot that the lease resumed
+	States map[uint64]record.Blob `cbor:"3,keyasint"` // the delivered snapshots, by step
 }
 
 // A dossierTable keeps dossiers across restarts, and their blobs from being evicted. It is safe for concurrent use.
