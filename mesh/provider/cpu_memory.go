@@ -89,7 +89,7 @@ func (p *Provider) keepSharedMemory(ctx context.Context) {
 type memoryUser struct {
 	workerKey
 	need, allocated uint64
-	began           record.Millis // of its oldest lease; the latest possible time if it has only recomputations
+	began           record.Millis // when its oldest lease began; the maximum if it has only recomputations
 }
 
 // preemptOverTotal preempts tasks until the others fit in the device's shared memory. It reports whether the caches of

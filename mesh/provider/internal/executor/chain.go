@@ -38,7 +38,7 @@ type chain struct {
 
 	mu      sync.Mutex
 	lease   record.Ref    // the signed lease to which the following fields belong
-	origin  savedState    // from which that lease began
+	origin  savedState    // the snapshot from which that lease began
 	latest  *savedState   // the newest snapshot whose handover has not begun, or nil
 	isSent  chan struct{} // closed once every snapshot's lease is renewed; nil if none is waiting
 	events  []byte        // of the trace since origin

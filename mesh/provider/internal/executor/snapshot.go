@@ -41,7 +41,7 @@ type snapshotState struct {
 	// contexts.
 	uploading *semaphore.Weighted
 	resender  sync.WaitGroup
-	level     record.Level // of the mesh at the first upload, or zero; guarded by uploading
+	level     record.Level // the mesh's level at the first upload, or zero; guarded by uploading
 }
 
 // A snapshotOutput stores a snapshot. If the store is full, it discards the snapshot instead of failing the run.

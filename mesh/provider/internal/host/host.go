@@ -22,7 +22,7 @@ type CPUUse struct {
 
 // Local is the machine on which this process runs. Its zero value is usable.
 type Local struct {
-	cpuTimes map[int]time.Duration // of each process at the previous call of CPU
+	cpuTimes map[int]time.Duration // each process's CPU time at the previous call of CPU
 	threads  runnableCounter
 }
 

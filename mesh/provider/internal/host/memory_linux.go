@@ -41,7 +41,7 @@ type cgroupLayout struct {
 	mount      string
 	limits     []string
 	usage      string
-	statPrefix string // of the counters in memory.stat that include descendants
+	statPrefix string // starts the names of the counters in memory.stat that include descendants
 }
 
 var (

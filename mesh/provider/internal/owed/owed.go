@@ -41,7 +41,7 @@ type Blobs interface {
 type Lease struct {
 	Ref       record.Ref      `cbor:"1,keyasint"`
 	Job       record.Ref      `cbor:"2,keyasint"`
-	Gateways  []record.NodeID `cbor:"3,keyasint"` // which may download the blobs
+	Gateways  []record.NodeID `cbor:"3,keyasint"` // the nodes that may download the blobs
 	Ended     record.Millis   `cbor:"4,keyasint"`
 	Outputs   []record.Ref    `cbor:"5,keyasint,omitempty"` // includes the manifest
 	Snapshots []record.Ref    `cbor:"6,keyasint,omitempty"` // oldest first
@@ -197,7 +197,8 @@ func (t *Table) List() (list []Lease) {
 	return list
 }
 
-// Room returns the bytes that new tasks must leave free: those of the inputs by job, and those of all states.
+// Room returns the disk space that new tasks must leave free for deliveries: the bytes of each job's inputs, and the
+// total bytes of all states.
 func (t *Table) Room() (inputs map[record.Ref]uint64, states uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
