@@ -61,7 +61,7 @@ type census struct {
 	p        record.Params
 	all      []Candidate
 	declined map[record.NodeID]bool
-	refusal  Refusal // of one of the declined nodes
+	refusal  Refusal // the reason that one of the declining nodes gave
 	fits     []fit   // devices that can start t now, lowest score first
 	avoided  []fit   // eligible nodes on which an earlier attempt of the task was lost
 	// worthWaiting reports whether a busy node has not lost the task, and so is better than the avoided ones.
@@ -373,7 +373,7 @@ func (n *census) tryRelaxation(r Reason, flags string, cs []Candidate, change fu
 
 // wouldFit reports whether a candidate's node could run a changed task, now or after a wait.
 func (n *census) wouldFit(t *Task, c Candidate) bool {
-	if c.group != nil { // The group and its reasons are those of the unchanged task.
+	if c.group != nil { // The cached group and its reasons apply only to the unchanged task.
 		if n.devices == nil {
 			n.devices = map[record.NodeID][]Candidate{}
 			for devices := range byNode(n.all) {

@@ -39,7 +39,7 @@ type queue struct {
 	asked        map[uint32]bool
 	steps        int // steps awaiting Decide
 	declined     map[record.NodeID]bool
-	refusal      Refusal // of the node that has declined last
+	refusal      Refusal // the reason given by the node that declined last
 	enqueuedAt   record.Millis
 	lastStep     uint64 // value of stepSeq when the job was last served; the least recently served job wins ties
 	rankInTenant int    // the tenant's slots, plus the rank among its jobs in this tier; set by Book.order

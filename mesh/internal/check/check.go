@@ -29,7 +29,8 @@ type Claim struct {
 	Mode    record.CheckMode
 	// Untraced is set if the provider has signed a delivery that the trace lacks. See Runner.Traces.
 	Untraced bool
-	// Prefix is set if the run may have gone on after its trace, because the receipt may be that of a snapshot.
+	// Prefix is set if the trace may cover only the beginning of the run, because the receipt may have been signed at a
+	// snapshot while the run went on.
 	Prefix bool
 	// State is the commitment to the snapshot at which a lease ends as record.Saved. See Runner.OpenLease.
 	State trace.Commitment

@@ -19,7 +19,7 @@ import (
 type ServiceLease struct {
 	Job      record.Signed[record.Job]
 	Lease    record.Signed[record.Lease]
-	Origin   record.Snapshot // from which the lease began; zero for the service's beginning
+	Origin   record.Snapshot // the lease's starting snapshot; zero for the service's beginning
 	Manifest record.Manifest // it must have a trace
 }
 

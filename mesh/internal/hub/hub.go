@@ -138,7 +138,7 @@ type Reader struct {
 	client   Client
 	file     wire.HubFile
 	end      int64
-	patience time.Duration // that is left for the waits between attempts
+	patience time.Duration // how much longer the reader may wait between attempts, in all
 	failures int
 
 	// These fields describe the open response, if body is not nil.

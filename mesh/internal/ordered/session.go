@@ -12,7 +12,7 @@ import (
 
 // A call is one request, from Caller.Call until the service has saved it.
 type call struct {
-	ctx      context.Context // of Caller.Call; nil once that has its result
+	ctx      context.Context // passed to Caller.Call; nil once Call has its result
 	done     chan result     // likewise
 	envelope []byte
 	large    []byte // the request, unless the envelope holds it
@@ -20,7 +20,7 @@ type call struct {
 	sends      int               // attempts so far
 	races      int               // sessions that it has failed to begin
 	isAnswered bool              // since the service has last resumed
-	replyHash  [sha256.Size]byte // of the envelope of the reply that Caller.Call has returned
+	replyHash  [sha256.Size]byte // hash of the reply's envelope, once Caller.Call has returned it
 }
 
 func newCall(ctx context.Context, request []byte) *call {

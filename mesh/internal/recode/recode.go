@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	q8Elements = 32 // in a block of Q8_0, where they follow a float16 scale
+	q8Elements = 32 // elements in a block of Q8_0, after its float16 scale
 	q8Bytes    = 2 + q8Elements
-	maxTypes   = 3       // those of the file, of the tensor in memory and of the job
+	maxTypes   = 3       // the types in the file, in the tensor in memory and in the job
 	chunkLen   = 1 << 14 // elements that are converted at a time, so that they stay in the CPU's cache
 )
 

@@ -92,7 +92,7 @@ func (e *Entry) SetContext(ctx context.Context, tokens int) error {
 	return e.Remeasure(ctx)
 }
 
-// ContextAdvice says how to make room for a prompt of about so many tokens, and for a reply.
+// ContextAdvice says how to make room for a prompt of about the given number of tokens, and for a reply.
 func (e *Entry) ContextAdvice(tokens int) string {
 	if e.Origin != nil {
 		return "ask the publisher of " + e.Origin.String() + " for a larger --context"

@@ -71,7 +71,7 @@ type callTiming struct {
 	runsTasks                     bool          // whether calls run whole tasks, which count as prefill
 	generatesImages               bool          // whether calls run steps of a diffusion pipeline
 	uploading, encodesImages      bool          // whether the call in progress carries parts, or may run a tower
-	promptBytes                   int           // of the requests that the call in progress starts
+	promptBytes                   int           // size of the requests that the call in progress starts
 }
 
 // The overdue method reports whether the current call is taking too long. Its timeout is much shorter than the mesh's
