@@ -80,7 +80,7 @@ type activity struct {
 	mu      sync.Mutex
 	active  int
 	ended   time.Time          // of the latest work
-	preempt context.CancelFunc // of the latest background work
+	preempt context.CancelFunc // cancels the latest background work
 }
 
 // begin preempts the background work, and holds off more of it until end is called.

@@ -33,7 +33,7 @@ type durableState struct {
 	offered []byte // the envelope of the current call; nil in a recomputation
 	request requestBody
 	reply   replyBody
-	calls   uint64   // that have been answered, also by earlier runs
+	calls   uint64   // number of answered calls, including those of earlier runs
 	replies [][]byte // the envelopes of the last snapshot.MaxReplies
 
 	isChanged bool   // since the last snapshot

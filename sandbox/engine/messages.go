@@ -17,8 +17,8 @@ import (
 // This file moves the requests and replies of a durable service. A large one is streamed from or to the Host, so the
 // worker never holds all of it.
 
-// requestChunk is how many bytes of a request go to the device at once. The Host is idle between two such reads, so
-// they are larger than those of other copies.
+// requestChunk is how many bytes of a request are copied to the device at once. It is larger than copyChunk, because
+// the Host is idle between two reads of a request.
 const requestChunk = 4 << 20
 
 // A requestBody is the request of the current call.

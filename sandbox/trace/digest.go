@@ -8,8 +8,8 @@ import (
 	"lukechampine.com/blake3"
 )
 
-// A Digest stands for a message in the trace of a pool's task, and for a large one in that of a durable service. It
-// consists of the BLAKE3 hash and the length.
+// A Digest stands for a message in a trace: for every message of a pool's task, and for the large messages of a durable
+// service. It consists of the message's BLAKE3 hash and its length.
 type Digest [hashSize + 4]byte
 
 const (
