@@ -158,8 +158,8 @@ func giverIn(t entryContext, e record.Entry) (none record.NodeID, _ error) {
 	return none, nil
 }
 
-// joiningKey returns a successor's key, or zero if that already belongs to its account. A key that joins an account
-// brings along the nodes that it owns, and with them their holdback.
+// joiningKey returns the key that a Successor record would add to an account, or zero if the key already belongs to it.
+// A key that joins an account brings along the nodes that it owns, and with them their holdback.
 func joiningKey(s State, next record.Signed[record.Successor]) (record.NodeID, error) {
 	of, err := AccountOf(s, next.By())
 	return zeroIfDefault(of, next.Value.Account), err
