@@ -106,3 +106,43 @@ func benchCommand(b *testing.B, name string, threads int, c kernel.Command, work
 		})
 	}
 }
+
+// BenchmarkWeightsFromMemory multiplies one row by a gibibyte of quantized matrices, as decoding a token does. No cache
+// holds that much, so the speed depends on the prefetches, which BenchmarkWeights does not show.
+func BenchmarkWeightsFromMemory(b *testing.B) {
+	const total, elements = 1 << 30, 2048 * 8192
+	d := New(2 * total)
+	filled := func(size int) kernel.Buffer {
+		h, err := d.Alloc(uint64(size))
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(func() { d.Free(h) })
+		for i := range d.bufs[h] {
+			d.bufs[h][i] = 0x3c013c02 // This word is an ordinary number as a float32 and as two float16 values.
+		}
+		return h
+	}
+	weights, x, y := filled(total), filled(4*8192), filled(4*8192)
+	for _, typ := range []kernel.DType{kernel.Q4K, kernel.Q6K, kernel.Q80} {
+		for _, k := range []uint32{2048, 8192} {
+			b.Run(fmt.Sprint(typ.Format().Name, "/k=", k), func(b *testing.B) {
+				size := typ.Format().Size(elements)
+				cmds := make([]kernel.Command, total/size)
+				for i := range cmds {
+					cmds[i] = kernel.Command{
+						Op: kernel.GemmGGUF, Flags: kernel.Chain, M: 1, N: elements / k, K: k,
+						Dst: kernel.Operand{Buffer: y}, A: kernel.Operand{Buffer: x},
+						B: kernel.Operand{Buffer: weights, Offset: uint64(i * size), Type: typ},
+					}
+				}
+				b.SetBytes(int64(len(cmds) * size))
+				for b.Loop() {
+					if err := d.Launch(nil, cmds); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
+	}
+}

@@ -21,8 +21,8 @@ type columnDecoder struct {
 	// there.
 	transposed map[int]Mem
 	halves     map[int]Mem
-	// inRegisters is like transposed, for data that stays in registers. It is nil except for a single row with AVX2.
-	inRegisters map[int][]reg.VecVirtual
+	// sixBits maps the number of a six-bit factor of Q4_K or Q5_K, divided by four, to the scratch address of those four.
+	sixBits map[int]Mem
 }
 
 func (c *columnDecoder) at(column, offset int) Mem {
@@ -59,18 +59,6 @@ func (c *columnDecoder) word(offset, bytes, i int) Mem {
 		}
 	}
 	return c.transposed[offset].Offset(i / 4 * c.size())
-}
-
-// wordInRegister is like word for 16 bytes that are used only by the next groups, and so need not be stored.
-func (c *columnDecoder) wordInRegister(offset, i int) reg.VecVirtual {
-	if c.inRegisters[offset] == nil {
-		var q [4]reg.VecVirtual
-		for column := range q {
-			q[column], _ = c.gather(column, offset, 16)
-		}
-		c.inRegisters[offset] = c.transpose(q)
-	}
-	return c.inRegisters[offset][i/4]
 }
 
 // gather emits code that loads 16 or 32 bytes from the weight blocks of matrix columns column, column+4 and so on,
@@ -186,6 +174,28 @@ func (c *columnDecoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual
 	return v
 }
 
+// sixBitFactor emits code that extracts one of the 16 integer factors of a Q4_K or Q5_K block. Factors 0 to 7 belong to
+// the groups' scales, and the others to their minimums. The first call for four factors unpacks them all at once, one
+// into each byte of a lane.
+func (c *columnDecoder) sixBitFactor(n int) reg.VecVirtual {
+	if _, ok := c.sixBits[n/4]; !ok {
+		const eachOfFour = 0x01010101
+		own := 4 + n/8*4
+		var four reg.VecVirtual
+		if n%8 < 4 {
+			four = c.shifted(own, 0, 0x3f*eachOfFour)
+		} else {
+			four = c.or(c.shifted(12, -n/8*4, 0x0f*eachOfFour), c.shifted(own, -2, 0x30*eachOfFour))
+		}
+		c.sixBits[n/4] = c.spill(four)
+	}
+	const zeroOtherBytes = 0x80808000
+	v := c.vector()
+	VMOVUPS(c.sixBits[n/4], v)
+	VPSHUFB(c.constant(func(lane int) int { return zeroOtherBytes | (lane%4*4 + n%4) }), v, v)
+	return v
+}
+
 // scales emits code that decodes the dequantization parameters of quantization group g (16 or 32 weights) of a weight
 // block, one matrix column per SIMD lane. A weight equals scale*integer - minimum. The minimum is nil for formats
 // that use a fixed zero point instead.
@@ -196,11 +206,7 @@ func (c *columnDecoder) scales(g int) (scale, minimum Op) {
 	case kernel.Q3K:
 		return c.times(c.or(c.bits(96+g%8, 4, g/8*4, 0), c.bits(104+g%4, 2, g/4*2, 4)), 32, 108), nil
 	case kernel.Q4K, kernel.Q5K:
-		if g < 4 {
-			return c.times(c.bits(4+g, 6, 0, 0), 0, 0), c.times(c.bits(8+g, 6, 0, 0), 0, 2)
-		}
-		return c.times(c.or(c.bits(8+g, 4, 0, 0), c.bits(g, 2, 6, 4)), 0,
-			0), c.times(c.or(c.bits(8+g, 4, 4, 0), c.bits(4+g, 2, 6, 4)), 0, 2)
+		return c.times(c.sixBitFactor(g), 0, 0), c.times(c.sixBitFactor(8+g), 0, 2)
 	case kernel.Q6K:
 		v := c.shifted(192+g, 24, -1)
 		VPSRAD(U8(24), v, v)
@@ -224,13 +230,6 @@ func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 		return c.extract(c.word(offset, 32, e%32), shift-f.to, f.mask(), v)
 	}
 	switch fields := fieldsOf[c.t]; {
-	case c.t == kernel.Q4K && c.inRegisters != nil:
-		offset, shift := fields[0].place(e / 32)
-		if e%32 < 16 { // The registers have room for only half of a run.
-			c.extract(c.word(offset, 16, e%16), shift, fields[0].mask(), v)
-		} else {
-			c.extract(c.wordInRegister(offset+16, e%16), shift, fields[0].mask(), v)
-		}
 	case fields != nil:
 		take(fields[0], v)
 		if len(fields) > 1 {

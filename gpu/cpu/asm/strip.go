@@ -6,8 +6,6 @@ import (
 	. "github.com/mmcloughlin/avo/build"
 	. "github.com/mmcloughlin/avo/operand"
 	"github.com/mmcloughlin/avo/reg"
-
-	"idlemesh/gpu/kernel"
 )
 
 // stripColumns is the row stride of the quantized matmul kernel's output buffer, and stripScratch is the size of its
@@ -49,7 +47,8 @@ func (r *decoder) strip() {
 
 // forBlocks emits a loop over k weights of each column. The body decodes one block, and has the whole scratch buffer.
 func (c *columnDecoder) forBlocks(label string, k reg.Register, body func()) {
-	c.transposed, c.halves, c.scratch.Disp = map[int]Mem{}, map[int]Mem{}, 0
+	c.transposed, c.halves, c.sixBits = map[int]Mem{}, map[int]Mem{}, map[int]Mem{}
+	c.scratch.Disp = 0
 	Label(label)
 	body()
 	for _, b := range c.fours {
@@ -57,60 +56,6 @@ func (c *columnDecoder) forBlocks(label string, k reg.Register, body func()) {
 	}
 	SUBQ(U32(c.Elements), k)
 	JNZ(LabelRef(label))
-}
-
-// forSingleRow emits the loop for one row. With AVX2, that would wait for its own loads, of which a CPU does two in a
-// cycle. It therefore keeps the commonest constants in registers, and for Q4_K some transposed weights too.
-func (c *columnDecoder) forSingleRow(k, a, ahead reg.Register, sum reg.VecVirtual) {
-	if !c.vnni {
-		words := []int{pairOfOnes}
-		for _, f := range fieldsOf[c.t] {
-			words = append(words, f.mask())
-		}
-		if len(words) == 1 && c.t != kernel.Q80 {
-			words = append(words, 0x0f0f0f0f)
-		}
-		c.pinned = map[int]reg.VecVirtual{}
-		for _, word := range words {
-			c.pinned[word] = result(VMOVUPS, c.table(all(word)))
-		}
-		c.inRegisters = map[int][]reg.VecVirtual{}
-	}
-	c.forBlocks("single", k, func() { c.singleRowBlock(a, ahead, sum) })
-	c.pinned, c.inRegisters = nil, nil
-}
-
-// singleRowBlock is like block for one row, where memory is the limit. The code has no branches, and spreads its
-// prefetches evenly over one sequential stream for every four columns. Here ahead is an offset from those columns.
-func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual) {
-	groups, words, streams := c.Elements/c.Group, c.Group/4, len(c.fours)
-	line, lines := 0, (4*c.Bytes+63)/64*streams
-	g := group{decoder: c.decoder, ints: make([]reg.VecVirtual, words), a: a}
-	for i := range groups {
-		var sums productSums
-		for w := range words {
-			for ; line < (i*words+w+1)*lines/(groups*words); line++ {
-				PREFETCHT1(Mem{Base: c.fours[line%streams], Index: ahead, Scale: 1, Disp: line / streams * 64})
-			}
-			g.ints[w] = c.vector()
-			c.integers(i*c.Group+4*w, g.ints[w])
-			g.multiply(&sums, i, w)
-			g.widenIfFull(&sums, w)
-		}
-		scale, minimum := c.scales(i)
-		d, bias := sums.long, g.word(i, words+1)
-		if c.Zero != 0 {
-			c.with(bias, VPADDD, VPADDD_BCST, d, d)
-		}
-		VCVTDQ2PS(d, d)
-		VMULPS(scale, d, d)
-		if c.Zero == 0 {
-			c.with(bias, VFMADD231PS, VFMADD231PS_BCST, minimum, d)
-		}
-		c.with(g.word(i, words), VFMADD231PS, VFMADD231PS_BCST, d, sum)
-	}
-	LEAQ(g.word(groups, 0), a)
-	ADDQ(U32(3*c.Bytes), ahead) // A stream advances by four blocks, and its column by one.
 }
 
 // A group holds the registers for one decoded quantization group: 16 or 32 weights that share a scale. Each SIMD lane
