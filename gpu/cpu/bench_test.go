@@ -110,7 +110,7 @@ func benchCommand(b *testing.B, name string, threads int, c kernel.Command, work
 // BenchmarkWeightsFromMemory multiplies one row by a gibibyte of quantized matrices, as decoding a token does. No cache
 // holds that much, so the speed depends on the prefetches, which BenchmarkWeights does not show.
 func BenchmarkWeightsFromMemory(b *testing.B) {
-	const total, elements = 1 << 30, 2048 * 8192
+	const total = 1 << 30
 	d := New(2 * total)
 	filled := func(size int) kernel.Buffer {
 		h, err := d.Alloc(uint64(size))
@@ -125,13 +125,13 @@ func BenchmarkWeightsFromMemory(b *testing.B) {
 	}
 	weights, x, y := filled(total), filled(4*8192), filled(4*8192)
 	for _, typ := range []kernel.DType{kernel.Q4K, kernel.Q6K, kernel.Q80} {
-		for _, k := range []uint32{2048, 8192} {
-			b.Run(fmt.Sprint(typ.Format().Name, "/k=", k), func(b *testing.B) {
-				size := typ.Format().Size(elements)
+		for _, shape := range []struct{ n, k uint32 }{{1536, 512}, {2048, 2048}, {2048, 8192}} {
+			b.Run(fmt.Sprintf("%s/%dx%d", typ.Format().Name, shape.n, shape.k), func(b *testing.B) {
+				size := typ.Format().Size(int(shape.n * shape.k))
 				cmds := make([]kernel.Command, total/size)
 				for i := range cmds {
 					cmds[i] = kernel.Command{
-						Op: kernel.GemmGGUF, Flags: kernel.Chain, M: 1, N: elements / k, K: k,
+						Op: kernel.GemmGGUF, Flags: kernel.Chain, M: 1, N: shape.n, K: shape.k,
 						Dst: kernel.Operand{Buffer: y}, A: kernel.Operand{Buffer: x},
 						B: kernel.Operand{Buffer: weights, Offset: uint64(i * size), Type: typ},
 					}

@@ -1235,12 +1235,12 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 2(BX), Y3
 	VINSERTI128    $0x01, 2(SI), Y3, Y3
 	VBROADCASTI128 2(BX)(AX*1), Y4
@@ -1264,40 +1264,43 @@ single:
 	VPAND          (DX), Y2, Y3
 	VBROADCASTSS   (R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          32(DX), Y2, Y3
 	VBROADCASTSS   4(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          64(DX), Y2, Y3
 	VBROADCASTSS   8(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          96(DX), Y2, Y3
 	VBROADCASTSS   12(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   16(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   20(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   24(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -1338,12 +1341,12 @@ single:
 	VBROADCASTSS   32(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000036, R9
 	ADDQ           $0x00000012, BX
 	ADDQ           $0x00000012, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -1789,7 +1792,7 @@ constants:
 	JMP group
 
 // func stripWideQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ40(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -1804,6 +1807,141 @@ TEXT ·stripWideQ40(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI32X4  2(BX), Z1
+	VINSERTI32X4     $0x01, 2(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 2(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 2(R8), Z1, Z1
+	VBROADCASTI32X4  2(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 2(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 2(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 2(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  2(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 2(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 2(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 2(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  2(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 2(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 2(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 2(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           64(DX), Z31, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     20(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     24(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           256(DX), Z29, Z1
+	VPMOVDW          Z1, Y1
+	VCVTPH2PS        Y1, Z1
+	VMOVUPS          Z1, 512(DX)
+	VPADDD.BCST      36(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             40(R10), R10
+	ADDQ             $0x00000012, BX
+	ADDQ             $0x00000012, SI
+	ADDQ             $0x00000012, DI
+	ADDQ             $0x00000012, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -1840,7 +1978,7 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z29, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -1873,18 +2011,18 @@ block:
 	VMOVUPS         Z4, 384(DX)
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z30, Z1
-	VPANDD          384(DX), Z30, Z2
-	VPANDD          448(DX), Z30, Z3
-	VPANDD          512(DX), Z30, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          512(DX), Z31, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z30, Z5, Z5
+	VPANDD          Z31, Z5, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z30, Z6, Z6
+	VPANDD          Z31, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z30, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z30, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -1984,10 +2122,10 @@ by4:
 	VBROADCASTSS 148(R10), Z13
 	VPMADDUBSW   Z13, Z8, Z13
 	VPADDW       Z13, Z12, Z12
-	VPMADDWD     Z29, Z9, Z9
-	VPMADDWD     Z29, Z10, Z10
-	VPMADDWD     Z29, Z11, Z11
-	VPMADDWD     Z29, Z12, Z12
+	VPMADDWD     Z30, Z9, Z9
+	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z30, Z11, Z11
+	VPMADDWD     Z30, Z12, Z12
 	VPADDD.BCST  36(R10), Z9, Z9
 	VPADDD.BCST  76(R10), Z10, Z10
 	VPADDD.BCST  116(R10), Z11, Z11
@@ -2046,7 +2184,7 @@ by1:
 	VBROADCASTSS 28(R10), Z10
 	VPMADDUBSW   Z10, Z8, Z10
 	VPADDW       Z10, Z9, Z9
-	VPMADDWD     Z29, Z9, Z9
+	VPMADDWD     Z30, Z9, Z9
 	VPADDD.BCST  36(R10), Z9, Z9
 	VCVTDQ2PS    Z9, Z9
 	VMULPS       Z0, Z9, Z9
@@ -2071,9 +2209,9 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table21315b0f<>+0(SB), Z30
+	VMOVUPS tableb5b57328<>+0(SB), Z29
 	JMP     start
 
 // func tileWide32Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -2469,14 +2607,14 @@ TEXT ·stripVNNIQ40(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI32X4  2(BX), Z1
 	VINSERTI32X4     $0x01, 2(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 2(DI), Z1, Z1
@@ -2508,28 +2646,35 @@ single:
 	VPANDD           (DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
@@ -2570,14 +2715,14 @@ single:
 	VMULPS           512(DX), Z2, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x00000036, R11
 	ADDQ             $0x00000012, BX
 	ADDQ             $0x00000012, SI
 	ADDQ             $0x00000012, DI
 	ADDQ             $0x00000012, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -3060,13 +3205,13 @@ TEXT ·stripAVXVNNIQ40(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 2(BX), Y1
 	VINSERTI128    $0x01, 2(SI), Y1, Y1
 	VBROADCASTI128 2(BX)(AX*1), Y2
@@ -3092,37 +3237,40 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -3161,12 +3309,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000036, R9
 	ADDQ           $0x00000012, BX
 	ADDQ           $0x00000012, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -3906,12 +4054,12 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 4(BX), Y3
 	VINSERTI128    $0x01, 4(SI), Y3, Y3
 	VBROADCASTI128 4(BX)(AX*1), Y4
@@ -3935,40 +4083,43 @@ single:
 	VPAND          (DX), Y2, Y3
 	VBROADCASTSS   (R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          32(DX), Y2, Y3
 	VBROADCASTSS   4(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          64(DX), Y2, Y3
 	VBROADCASTSS   8(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          96(DX), Y2, Y3
 	VBROADCASTSS   12(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   16(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   20(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   24(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -4018,12 +4169,12 @@ single:
 	VBROADCASTSS   32(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x0000003c, R9
 	ADDQ           $0x00000014, BX
 	ADDQ           $0x00000014, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -4485,6 +4636,147 @@ TEXT ·stripWideQ41(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI32X4  4(BX), Z1
+	VINSERTI32X4     $0x01, 4(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 4(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 4(R8), Z1, Z1
+	VBROADCASTI32X4  4(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 4(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 4(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 4(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  4(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 4(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 4(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 4(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  4(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 4(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 4(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 4(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           64(DX), Z31, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     20(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     24(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPSRLD           $0x10, 256(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VPMOVDW          Z1, Y1
+	VCVTPH2PS        Y1, Z1
+	VMOVUPS          Z1, 512(DX)
+	VXORPS           512(DX), Z28, Z1
+	VPANDD           256(DX), Z29, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 576(DX)
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           576(DX), Z2, Z2
+	VFMADD231PS.BCST 36(R10), Z1, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             40(R10), R10
+	ADDQ             $0x00000014, BX
+	ADDQ             $0x00000014, SI
+	ADDQ             $0x00000014, DI
+	ADDQ             $0x00000014, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -4522,12 +4814,12 @@ block:
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
 	VPSRLD          $0x10, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
-	VXORPS          256(DX), Z30, Z1
-	VPANDD          (DX), Z31, Z0
+	VXORPS          256(DX), Z28, Z1
+	VPANDD          (DX), Z29, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 320(DX)
@@ -4561,18 +4853,18 @@ block:
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z6, 512(DX)
 	VMOVUPS         Z4, 576(DX)
-	VPANDD          384(DX), Z29, Z2
-	VPANDD          448(DX), Z29, Z3
-	VPANDD          512(DX), Z29, Z4
-	VPANDD          576(DX), Z29, Z5
+	VPANDD          384(DX), Z31, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPANDD          576(DX), Z31, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z29, Z6, Z6
+	VPANDD          Z31, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z29, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z29, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	VPSRLD          $0x04, 576(DX), Z9
-	VPANDD          Z29, Z9, Z9
+	VPANDD          Z31, Z9, Z9
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -4672,10 +4964,10 @@ by4:
 	VBROADCASTSS     148(R10), Z14
 	VPMADDUBSW       Z14, Z9, Z14
 	VPADDW           Z14, Z13, Z13
-	VPMADDWD         Z28, Z10, Z10
-	VPMADDWD         Z28, Z11, Z11
-	VPMADDWD         Z28, Z12, Z12
-	VPMADDWD         Z28, Z13, Z13
+	VPMADDWD         Z30, Z10, Z10
+	VPMADDWD         Z30, Z11, Z11
+	VPMADDWD         Z30, Z12, Z12
+	VPMADDWD         Z30, Z13, Z13
 	VCVTDQ2PS        Z10, Z10
 	VCVTDQ2PS        Z11, Z11
 	VCVTDQ2PS        Z12, Z12
@@ -4734,7 +5026,7 @@ by1:
 	VBROADCASTSS     28(R10), Z11
 	VPMADDUBSW       Z11, Z9, Z11
 	VPADDW           Z11, Z10, Z10
-	VPMADDWD         Z28, Z10, Z10
+	VPMADDWD         Z30, Z10, Z10
 	VCVTDQ2PS        Z10, Z10
 	VMULPS           Z0, Z10, Z10
 	VFMADD231PS.BCST 36(R10), Z1, Z10
@@ -4759,10 +5051,10 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS tableebb31c06<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
-	VMOVUPS table21315b0f<>+0(SB), Z28
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table21315b0f<>+0(SB), Z30
+	VMOVUPS tableb5b57328<>+0(SB), Z29
+	VMOVUPS tableebb31c06<>+0(SB), Z28
 	JMP     start
 
 // func tileWide32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -5154,14 +5446,14 @@ TEXT ·stripVNNIQ41(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI32X4  4(BX), Z1
 	VINSERTI32X4     $0x01, 4(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 4(DI), Z1, Z1
@@ -5193,28 +5485,35 @@ single:
 	VPANDD           (DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
@@ -5261,14 +5560,14 @@ single:
 	VFMADD231PS.BCST 36(R10), Z1, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x0000003c, R11
 	ADDQ             $0x00000014, BX
 	ADDQ             $0x00000014, SI
 	ADDQ             $0x00000014, DI
 	ADDQ             $0x00000014, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -5779,13 +6078,13 @@ TEXT ·stripAVXVNNIQ41(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 4(BX), Y1
 	VINSERTI128    $0x01, 4(SI), Y1, Y1
 	VBROADCASTI128 4(BX)(AX*1), Y2
@@ -5811,37 +6110,40 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -5889,12 +6191,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x0000003c, R9
 	ADDQ           $0x00000014, BX
 	ADDQ           $0x00000014, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -6701,12 +7003,12 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 6(BX), Y3
 	VINSERTI128    $0x01, 6(SI), Y3, Y3
 	VBROADCASTI128 6(BX)(AX*1), Y4
@@ -6756,7 +7058,7 @@ single:
 	VPOR           Y4, Y3, Y3
 	VBROADCASTSS   (R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          32(DX), Y2, Y3
 	VMOVUPS        128(DX), Y5
 	VPSRLD         $0x10, Y5, Y5
@@ -6767,6 +7069,7 @@ single:
 	VBROADCASTSS   4(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          64(DX), Y2, Y3
 	VMOVUPS        128(DX), Y5
 	VPSRLD         $0x14, Y5, Y5
@@ -6777,7 +7080,7 @@ single:
 	VBROADCASTSS   8(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          96(DX), Y2, Y3
 	VMOVUPS        128(DX), Y5
 	VPSRLD         $0x18, Y5, Y5
@@ -6789,6 +7092,7 @@ single:
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -6800,7 +7104,7 @@ single:
 	VPOR           Y5, Y3, Y3
 	VBROADCASTSS   16(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -6812,6 +7116,7 @@ single:
 	VBROADCASTSS   20(R8), Y6
 	VPMADDUBSW     Y6, Y3, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -6824,7 +7129,7 @@ single:
 	VBROADCASTSS   24(R8), Y6
 	VPMADDUBSW     Y6, Y3, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -6852,12 +7157,12 @@ single:
 	VBROADCASTSS   32(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000042, R9
 	ADDQ           $0x00000016, BX
 	ADDQ           $0x00000016, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -7405,7 +7710,7 @@ constants:
 	JMP group
 
 // func stripWideQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ50(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -7420,6 +7725,181 @@ TEXT ·stripWideQ50(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI32X4  6(BX), Z1
+	VINSERTI32X4     $0x01, 6(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 6(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 6(R8), Z1, Z1
+	VBROADCASTI32X4  6(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 6(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 6(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 6(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  6(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 6(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 6(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 6(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  6(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 6(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 6(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 6(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VPUNPCKHQDQ      Z4, Z2, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPSRLD           $0x0c, 256(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPMULLD          Z29, Z2, Z2
+	VPANDD           Z2, Z28, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           64(DX), Z31, Z1
+	VPSRLD           $0x10, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VPSRLD           $0x14, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VPSRLD           $0x18, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z27, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x04, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           320(DX), Z30, Z4
+	VPMULLD          Z29, Z4, Z4
+	VPANDD           Z4, Z28, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     20(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 320(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPMULLD          Z29, Z4, Z4
+	VPANDD           Z4, Z28, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     24(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x08, 320(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPMULLD          Z29, Z4, Z4
+	VPANDD           Z4, Z28, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     28(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z27, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPANDD           256(DX), Z26, Z1
+	VPMOVDW          Z1, Y1
+	VCVTPH2PS        Y1, Z1
+	VMOVUPS          Z1, 512(DX)
+	VPADDD.BCST      36(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             40(R10), R10
+	ADDQ             $0x00000016, BX
+	ADDQ             $0x00000016, SI
+	ADDQ             $0x00000016, DI
+	ADDQ             $0x00000016, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -7457,7 +7937,7 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z26, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -7490,56 +7970,56 @@ block:
 	VMOVUPS         Z4, 384(DX)
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z30, Z1
+	VPANDD          320(DX), Z31, Z1
 	VPSRLD          $0x0c, (DX), Z2
-	VPANDD          Z29, Z2, Z2
-	VPMULLD         Z28, Z2, Z2
-	VPANDD          Z2, Z27, Z2
+	VPANDD          Z30, Z2, Z2
+	VPMULLD         Z29, Z2, Z2
+	VPANDD          Z2, Z28, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          384(DX), Z30, Z2
+	VPANDD          384(DX), Z31, Z2
 	VPSRLD          $0x10, (DX), Z3
-	VPANDD          Z29, Z3, Z3
-	VPMULLD         Z28, Z3, Z3
-	VPANDD          Z3, Z27, Z3
+	VPANDD          Z30, Z3, Z3
+	VPMULLD         Z29, Z3, Z3
+	VPANDD          Z3, Z28, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z30, Z3
+	VPANDD          448(DX), Z31, Z3
 	VPSRLD          $0x14, (DX), Z4
-	VPANDD          Z29, Z4, Z4
-	VPMULLD         Z28, Z4, Z4
-	VPANDD          Z4, Z27, Z4
+	VPANDD          Z30, Z4, Z4
+	VPMULLD         Z29, Z4, Z4
+	VPANDD          Z4, Z28, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z30, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSRLD          $0x18, (DX), Z5
-	VPANDD          Z29, Z5, Z5
-	VPMULLD         Z28, Z5, Z5
-	VPANDD          Z5, Z27, Z5
+	VPANDD          Z30, Z5, Z5
+	VPMULLD         Z29, Z5, Z5
+	VPANDD          Z5, Z28, Z5
 	VPORD           Z5, Z4, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z30, Z5, Z5
+	VPANDD          Z31, Z5, Z5
 	VPSLLD          $0x04, 64(DX), Z6
-	VPANDD          Z29, Z6, Z6
-	VPMULLD         Z28, Z6, Z6
-	VPANDD          Z6, Z27, Z6
+	VPANDD          Z30, Z6, Z6
+	VPMULLD         Z29, Z6, Z6
+	VPANDD          Z6, Z28, Z6
 	VPORD           Z6, Z5, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z30, Z6, Z6
-	VPANDD          64(DX), Z29, Z7
-	VPMULLD         Z28, Z7, Z7
-	VPANDD          Z7, Z27, Z7
+	VPANDD          Z31, Z6, Z6
+	VPANDD          64(DX), Z30, Z7
+	VPMULLD         Z29, Z7, Z7
+	VPANDD          Z7, Z28, Z7
 	VPORD           Z7, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z30, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x04, 64(DX), Z8
-	VPANDD          Z29, Z8, Z8
-	VPMULLD         Z28, Z8, Z8
-	VPANDD          Z8, Z27, Z8
+	VPANDD          Z30, Z8, Z8
+	VPMULLD         Z29, Z8, Z8
+	VPANDD          Z8, Z28, Z8
 	VPORD           Z8, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z30, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	VPSRLD          $0x08, 64(DX), Z9
-	VPANDD          Z29, Z9, Z9
-	VPMULLD         Z28, Z9, Z9
-	VPANDD          Z9, Z27, Z9
+	VPANDD          Z30, Z9, Z9
+	VPMULLD         Z29, Z9, Z9
+	VPANDD          Z9, Z28, Z9
 	VPORD           Z9, Z8, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
@@ -7592,10 +8072,10 @@ by4:
 	VBROADCASTSS 132(R10), Z13
 	VPMADDUBSW   Z13, Z4, Z13
 	VPADDW       Z13, Z12, Z12
-	VPMADDWD     Z26, Z9, Z9
-	VPMADDWD     Z26, Z10, Z10
-	VPMADDWD     Z26, Z11, Z11
-	VPMADDWD     Z26, Z12, Z12
+	VPMADDWD     Z27, Z9, Z9
+	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z27, Z11, Z11
+	VPMADDWD     Z27, Z12, Z12
 	VBROADCASTSS 16(R10), Z13
 	VPMADDUBSW   Z13, Z5, Z13
 	VBROADCASTSS 56(R10), Z14
@@ -7640,13 +8120,13 @@ by4:
 	VBROADCASTSS 148(R10), Z17
 	VPMADDUBSW   Z17, Z8, Z17
 	VPADDW       Z17, Z16, Z16
-	VPMADDWD     Z26, Z13, Z13
+	VPMADDWD     Z27, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z26, Z14, Z14
+	VPMADDWD     Z27, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z26, Z15, Z15
+	VPMADDWD     Z27, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z26, Z16, Z16
+	VPMADDWD     Z27, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VPADDD.BCST  36(R10), Z9, Z9
 	VPADDD.BCST  76(R10), Z10, Z10
@@ -7694,7 +8174,7 @@ by1:
 	VBROADCASTSS 12(R10), Z10
 	VPMADDUBSW   Z10, Z4, Z10
 	VPADDW       Z10, Z9, Z9
-	VPMADDWD     Z26, Z9, Z9
+	VPMADDWD     Z27, Z9, Z9
 	VBROADCASTSS 16(R10), Z10
 	VPMADDUBSW   Z10, Z5, Z10
 	VBROADCASTSS 20(R10), Z11
@@ -7706,7 +8186,7 @@ by1:
 	VBROADCASTSS 28(R10), Z11
 	VPMADDUBSW   Z11, Z8, Z11
 	VPADDW       Z11, Z10, Z10
-	VPMADDWD     Z26, Z10, Z10
+	VPMADDWD     Z27, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VPADDD.BCST  36(R10), Z9, Z9
 	VCVTDQ2PS    Z9, Z9
@@ -7732,12 +8212,12 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS tablecdb5efd9<>+0(SB), Z29
-	VMOVUPS table01d68720<>+0(SB), Z28
-	VMOVUPS table0e0afa9d<>+0(SB), Z27
-	VMOVUPS table21315b0f<>+0(SB), Z26
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tablecdb5efd9<>+0(SB), Z30
+	VMOVUPS table01d68720<>+0(SB), Z29
+	VMOVUPS table0e0afa9d<>+0(SB), Z28
+	VMOVUPS table21315b0f<>+0(SB), Z27
+	VMOVUPS tableb5b57328<>+0(SB), Z26
 	JMP     start
 
 // func tileWide32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -8217,14 +8697,14 @@ TEXT ·stripVNNIQ50(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI32X4  6(BX), Z1
 	VINSERTI32X4     $0x01, 6(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 6(DI), Z1, Z1
@@ -8289,7 +8769,8 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPSRLD           $0x10, 256(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -8297,7 +8778,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSRLD           $0x14, 256(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -8305,7 +8787,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPSRLD           $0x18, 256(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -8313,7 +8796,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x04, 320(DX), Z3
@@ -8322,7 +8806,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           320(DX), Z30, Z3
@@ -8330,7 +8815,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 320(DX), Z3
@@ -8339,7 +8825,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x08, 320(DX), Z3
@@ -8357,14 +8844,14 @@ single:
 	VMULPS           512(DX), Z2, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x00000042, R11
 	ADDQ             $0x00000016, BX
 	ADDQ             $0x00000016, SI
 	ADDQ             $0x00000016, DI
 	ADDQ             $0x00000016, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -8622,13 +9109,13 @@ TEXT ·stripAVXVNNIQ50(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 6(BX), Y1
 	VINSERTI128    $0x01, 6(SI), Y1, Y1
 	VBROADCASTI128 6(BX)(AX*1), Y2
@@ -8680,7 +9167,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        128(DX), Y3
@@ -8691,6 +9178,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        128(DX), Y3
@@ -8701,7 +9189,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        128(DX), Y3
@@ -8712,6 +9200,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -8723,7 +9212,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -8734,6 +9223,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -8745,7 +9235,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -8770,12 +9260,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000042, R9
 	ADDQ           $0x00000016, BX
 	ADDQ           $0x00000016, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -9445,12 +9935,12 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 8(BX), Y3
 	VINSERTI128    $0x01, 8(SI), Y3, Y3
 	VBROADCASTI128 8(BX)(AX*1), Y4
@@ -9500,7 +9990,7 @@ single:
 	VPOR           Y4, Y3, Y3
 	VBROADCASTSS   (R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          32(DX), Y2, Y3
 	VMOVUPS        160(DX), Y5
 	VPAND          tablecdb5efd9<>+0(SB), Y5, Y5
@@ -9510,6 +10000,7 @@ single:
 	VBROADCASTSS   4(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          64(DX), Y2, Y3
 	VMOVUPS        160(DX), Y5
 	VPSRLD         $0x04, Y5, Y5
@@ -9520,7 +10011,7 @@ single:
 	VBROADCASTSS   8(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          96(DX), Y2, Y3
 	VMOVUPS        160(DX), Y5
 	VPSRLD         $0x08, Y5, Y5
@@ -9532,6 +10023,7 @@ single:
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -9543,7 +10035,7 @@ single:
 	VPOR           Y5, Y3, Y3
 	VBROADCASTSS   16(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -9556,6 +10048,7 @@ single:
 	VBROADCASTSS   20(R8), Y6
 	VPMADDUBSW     Y6, Y3, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -9568,7 +10061,7 @@ single:
 	VBROADCASTSS   24(R8), Y6
 	VPMADDUBSW     Y6, Y3, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -9605,12 +10098,12 @@ single:
 	VBROADCASTSS   32(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000048, R9
 	ADDQ           $0x00000018, BX
 	ADDQ           $0x00000018, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -10164,6 +10657,187 @@ TEXT ·stripWideQ51(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI32X4  8(BX), Z1
+	VINSERTI32X4     $0x01, 8(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 8(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 8(R8), Z1, Z1
+	VBROADCASTI32X4  8(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 8(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 8(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 8(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  8(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 8(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 8(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 8(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  8(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 8(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 8(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 8(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VPUNPCKHQDQ      Z4, Z2, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPSLLD           $0x04, 320(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPMULLD          Z29, Z2, Z2
+	VPANDD           Z2, Z28, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           64(DX), Z31, Z1
+	VPANDD           320(DX), Z30, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VPSRLD           $0x04, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VPSRLD           $0x08, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z27, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x0c, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x10, 320(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPMULLD          Z29, Z4, Z4
+	VPANDD           Z4, Z28, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     20(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x14, 320(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPMULLD          Z29, Z4, Z4
+	VPANDD           Z4, Z28, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     24(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x18, 320(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPMULLD          Z29, Z4, Z4
+	VPANDD           Z4, Z28, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     28(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z27, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x10, 256(DX), Z1
+	VPANDD           Z26, Z1, Z1
+	VPMOVDW          Z1, Y1
+	VCVTPH2PS        Y1, Z1
+	VMOVUPS          Z1, 512(DX)
+	VXORPS           512(DX), Z25, Z1
+	VPANDD           256(DX), Z26, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 576(DX)
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           576(DX), Z2, Z2
+	VFMADD231PS.BCST 36(R10), Z1, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             40(R10), R10
+	ADDQ             $0x00000018, BX
+	ADDQ             $0x00000018, SI
+	ADDQ             $0x00000018, DI
+	ADDQ             $0x00000018, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -10202,12 +10876,12 @@ block:
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
 	VPSRLD          $0x10, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z26, Z0, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
-	VXORPS          256(DX), Z30, Z1
-	VPANDD          (DX), Z31, Z0
+	VXORPS          256(DX), Z25, Z1
+	VPANDD          (DX), Z26, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 320(DX)
@@ -10241,56 +10915,56 @@ block:
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z6, 512(DX)
 	VMOVUPS         Z4, 576(DX)
-	VPANDD          384(DX), Z29, Z2
+	VPANDD          384(DX), Z31, Z2
 	VPSLLD          $0x04, 64(DX), Z3
-	VPANDD          Z28, Z3, Z3
-	VPMULLD         Z27, Z3, Z3
-	VPANDD          Z3, Z26, Z3
+	VPANDD          Z30, Z3, Z3
+	VPMULLD         Z29, Z3, Z3
+	VPANDD          Z3, Z28, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z29, Z3
-	VPANDD          64(DX), Z28, Z4
-	VPMULLD         Z27, Z4, Z4
-	VPANDD          Z4, Z26, Z4
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          64(DX), Z30, Z4
+	VPMULLD         Z29, Z4, Z4
+	VPANDD          Z4, Z28, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z29, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSRLD          $0x04, 64(DX), Z5
-	VPANDD          Z28, Z5, Z5
-	VPMULLD         Z27, Z5, Z5
-	VPANDD          Z5, Z26, Z5
+	VPANDD          Z30, Z5, Z5
+	VPMULLD         Z29, Z5, Z5
+	VPANDD          Z5, Z28, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          576(DX), Z29, Z5
+	VPANDD          576(DX), Z31, Z5
 	VPSRLD          $0x08, 64(DX), Z6
-	VPANDD          Z28, Z6, Z6
-	VPMULLD         Z27, Z6, Z6
-	VPANDD          Z6, Z26, Z6
+	VPANDD          Z30, Z6, Z6
+	VPMULLD         Z29, Z6, Z6
+	VPANDD          Z6, Z28, Z6
 	VPORD           Z6, Z5, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z29, Z6, Z6
+	VPANDD          Z31, Z6, Z6
 	VPSRLD          $0x0c, 64(DX), Z7
-	VPANDD          Z28, Z7, Z7
-	VPMULLD         Z27, Z7, Z7
-	VPANDD          Z7, Z26, Z7
+	VPANDD          Z30, Z7, Z7
+	VPMULLD         Z29, Z7, Z7
+	VPANDD          Z7, Z28, Z7
 	VPORD           Z7, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z29, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x10, 64(DX), Z8
-	VPANDD          Z28, Z8, Z8
-	VPMULLD         Z27, Z8, Z8
-	VPANDD          Z8, Z26, Z8
+	VPANDD          Z30, Z8, Z8
+	VPMULLD         Z29, Z8, Z8
+	VPANDD          Z8, Z28, Z8
 	VPORD           Z8, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z29, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	VPSRLD          $0x14, 64(DX), Z9
-	VPANDD          Z28, Z9, Z9
-	VPMULLD         Z27, Z9, Z9
-	VPANDD          Z9, Z26, Z9
+	VPANDD          Z30, Z9, Z9
+	VPMULLD         Z29, Z9, Z9
+	VPANDD          Z9, Z28, Z9
 	VPORD           Z9, Z8, Z8
 	VPSRLD          $0x04, 576(DX), Z9
-	VPANDD          Z29, Z9, Z9
+	VPANDD          Z31, Z9, Z9
 	VPSRLD          $0x18, 64(DX), Z10
-	VPANDD          Z28, Z10, Z10
-	VPMULLD         Z27, Z10, Z10
-	VPANDD          Z10, Z26, Z10
+	VPANDD          Z30, Z10, Z10
+	VPMULLD         Z29, Z10, Z10
+	VPANDD          Z10, Z28, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
@@ -10343,10 +11017,10 @@ by4:
 	VBROADCASTSS     132(R10), Z14
 	VPMADDUBSW       Z14, Z5, Z14
 	VPADDW           Z14, Z13, Z13
-	VPMADDWD         Z25, Z10, Z10
-	VPMADDWD         Z25, Z11, Z11
-	VPMADDWD         Z25, Z12, Z12
-	VPMADDWD         Z25, Z13, Z13
+	VPMADDWD         Z27, Z10, Z10
+	VPMADDWD         Z27, Z11, Z11
+	VPMADDWD         Z27, Z12, Z12
+	VPMADDWD         Z27, Z13, Z13
 	VBROADCASTSS     16(R10), Z14
 	VPMADDUBSW       Z14, Z6, Z14
 	VBROADCASTSS     56(R10), Z15
@@ -10391,13 +11065,13 @@ by4:
 	VBROADCASTSS     148(R10), Z18
 	VPMADDUBSW       Z18, Z9, Z18
 	VPADDW           Z18, Z17, Z17
-	VPMADDWD         Z25, Z14, Z14
+	VPMADDWD         Z27, Z14, Z14
 	VPADDD           Z14, Z10, Z10
-	VPMADDWD         Z25, Z15, Z15
+	VPMADDWD         Z27, Z15, Z15
 	VPADDD           Z15, Z11, Z11
-	VPMADDWD         Z25, Z16, Z16
+	VPMADDWD         Z27, Z16, Z16
 	VPADDD           Z16, Z12, Z12
-	VPMADDWD         Z25, Z17, Z17
+	VPMADDWD         Z27, Z17, Z17
 	VPADDD           Z17, Z13, Z13
 	VCVTDQ2PS        Z10, Z10
 	VCVTDQ2PS        Z11, Z11
@@ -10445,7 +11119,7 @@ by1:
 	VBROADCASTSS     12(R10), Z11
 	VPMADDUBSW       Z11, Z5, Z11
 	VPADDW           Z11, Z10, Z10
-	VPMADDWD         Z25, Z10, Z10
+	VPMADDWD         Z27, Z10, Z10
 	VBROADCASTSS     16(R10), Z11
 	VPMADDUBSW       Z11, Z6, Z11
 	VBROADCASTSS     20(R10), Z12
@@ -10457,7 +11131,7 @@ by1:
 	VBROADCASTSS     28(R10), Z12
 	VPMADDUBSW       Z12, Z9, Z12
 	VPADDW           Z12, Z11, Z11
-	VPMADDWD         Z25, Z11, Z11
+	VPMADDWD         Z27, Z11, Z11
 	VPADDD           Z11, Z10, Z10
 	VCVTDQ2PS        Z10, Z10
 	VMULPS           Z0, Z10, Z10
@@ -10483,13 +11157,13 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS tableebb31c06<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
-	VMOVUPS tablecdb5efd9<>+0(SB), Z28
-	VMOVUPS table01d68720<>+0(SB), Z27
-	VMOVUPS table0e0afa9d<>+0(SB), Z26
-	VMOVUPS table21315b0f<>+0(SB), Z25
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tablecdb5efd9<>+0(SB), Z30
+	VMOVUPS table01d68720<>+0(SB), Z29
+	VMOVUPS table0e0afa9d<>+0(SB), Z28
+	VMOVUPS table21315b0f<>+0(SB), Z27
+	VMOVUPS tableb5b57328<>+0(SB), Z26
+	VMOVUPS tableebb31c06<>+0(SB), Z25
 	JMP     start
 
 // func tileWide32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -10965,14 +11639,14 @@ TEXT ·stripVNNIQ51(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI32X4  8(BX), Z1
 	VINSERTI32X4     $0x01, 8(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 8(DI), Z1, Z1
@@ -11037,14 +11711,16 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPANDD           320(DX), Z30, Z3
 	VPMULLD          Z29, Z3, Z3
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSRLD           $0x04, 320(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -11052,7 +11728,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPSRLD           $0x08, 320(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -11060,7 +11737,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x0c, 320(DX), Z3
@@ -11069,7 +11747,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x10, 320(DX), Z3
@@ -11078,7 +11757,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x14, 320(DX), Z3
@@ -11087,7 +11767,8 @@ single:
 	VPANDD           Z3, Z28, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x18, 320(DX), Z3
@@ -11111,14 +11792,14 @@ single:
 	VFMADD231PS.BCST 36(R10), Z1, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x00000048, R11
 	ADDQ             $0x00000018, BX
 	ADDQ             $0x00000018, SI
 	ADDQ             $0x00000018, DI
 	ADDQ             $0x00000018, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -11384,13 +12065,13 @@ TEXT ·stripAVXVNNIQ51(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 8(BX), Y1
 	VINSERTI128    $0x01, 8(SI), Y1, Y1
 	VBROADCASTI128 8(BX)(AX*1), Y2
@@ -11442,7 +12123,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        160(DX), Y3
@@ -11452,6 +12133,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        160(DX), Y3
@@ -11462,7 +12144,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        160(DX), Y3
@@ -11473,6 +12155,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -11484,7 +12167,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -11496,6 +12179,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -11507,7 +12191,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -11541,12 +12225,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000048, R9
 	ADDQ           $0x00000018, BX
 	ADDQ           $0x00000018, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -12120,11 +12804,11 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 2(BX), Y2
 	VINSERTI128    $0x01, 2(SI), Y2, Y2
 	VBROADCASTI128 18(BX), Y3
@@ -12171,7 +12855,7 @@ single:
 	VXORPS         Y4, Y2, Y2
 	VPMADDUBSW     Y2, Y3, Y3
 	VPMADDWD       Y1, Y3, Y3
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y2
 	VBROADCASTSS   4(R8), Y4
 	VBROADCASTSS   44(R8), Y5
@@ -12179,7 +12863,7 @@ single:
 	VPMADDUBSW     Y2, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
 	VPADDD         Y4, Y3, Y3
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y2
 	VBROADCASTSS   8(R8), Y4
 	VBROADCASTSS   48(R8), Y5
@@ -12187,7 +12871,7 @@ single:
 	VPMADDUBSW     Y2, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
 	VPADDD         Y4, Y3, Y3
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y2
 	VBROADCASTSS   12(R8), Y4
 	VBROADCASTSS   52(R8), Y5
@@ -12195,6 +12879,7 @@ single:
 	VPMADDUBSW     Y2, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
 	VPADDD         Y4, Y3, Y3
+	PREFETCHT0     1024(SI)
 	VMOVUPS        128(DX), Y2
 	VBROADCASTSS   16(R8), Y4
 	VBROADCASTSS   56(R8), Y5
@@ -12202,7 +12887,7 @@ single:
 	VPMADDUBSW     Y2, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
 	VPADDD         Y4, Y3, Y3
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        160(DX), Y2
 	VBROADCASTSS   20(R8), Y4
 	VBROADCASTSS   60(R8), Y5
@@ -12210,7 +12895,7 @@ single:
 	VPMADDUBSW     Y2, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
 	VPADDD         Y4, Y3, Y3
-	PREFETCHT1     128(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        192(DX), Y2
 	VBROADCASTSS   24(R8), Y4
 	VBROADCASTSS   64(R8), Y5
@@ -12218,7 +12903,7 @@ single:
 	VPMADDUBSW     Y2, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
 	VPADDD         Y4, Y3, Y3
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        224(DX), Y2
 	VBROADCASTSS   28(R8), Y4
 	VBROADCASTSS   68(R8), Y5
@@ -12259,12 +12944,12 @@ single:
 	VBROADCASTSS   32(R8), Y2
 	VFMADD231PS    Y2, Y3, Y0
 	LEAQ           72(R8), R8
-	ADDQ           $0x00000066, R9
 	ADDQ           $0x00000022, BX
 	ADDQ           $0x00000022, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -12873,7 +13558,7 @@ constants:
 	JMP group
 
 // func stripWideQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ80(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -12888,6 +13573,172 @@ TEXT ·stripWideQ80(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI64X4  2(BX), Z2
+	VINSERTI64X4     $0x01, 2(SI), Z2, Z2
+	VBROADCASTI64X4  2(DI), Z3
+	VINSERTI64X4     $0x01, 2(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  2(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 2(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  2(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 2(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  2(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 2(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  2(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 2(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  2(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 2(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  2(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 2(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, (DX)
+	VMOVUPS          Z7, 64(DX)
+	VMOVUPS          Z9, 128(DX)
+	VMOVUPS          Z5, 192(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 256(DX)
+	VMOVUPS          Z8, 320(DX)
+	VMOVUPS          Z1, 384(DX)
+	VMOVUPS          Z6, 448(DX)
+	VMOVUPS          (DX), Z1
+	VBROADCASTSS     (R10), Z2
+	VPXORD.BCST      40(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z31, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VMOVUPS          64(DX), Z1
+	VBROADCASTSS     4(R10), Z3
+	VPXORD.BCST      44(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VMOVUPS          128(DX), Z1
+	VBROADCASTSS     8(R10), Z3
+	VPXORD.BCST      48(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VMOVUPS          192(DX), Z1
+	VBROADCASTSS     12(R10), Z3
+	VPXORD.BCST      52(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VMOVUPS          256(DX), Z1
+	VBROADCASTSS     16(R10), Z3
+	VPXORD.BCST      56(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VMOVUPS          320(DX), Z1
+	VBROADCASTSS     20(R10), Z3
+	VPXORD.BCST      60(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VMOVUPS          384(DX), Z1
+	VBROADCASTSS     24(R10), Z3
+	VPXORD.BCST      64(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VMOVUPS          448(DX), Z1
+	VBROADCASTSS     28(R10), Z3
+	VPXORD.BCST      68(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z31, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 512(DX)
+	VMOVUPS          Z5, 576(DX)
+	VMOVUPS          Z6, 640(DX)
+	VMOVUPS          Z4, 704(DX)
+	VPANDD           512(DX), Z30, Z1
+	VPMOVDW          Z1, Y1
+	VCVTPH2PS        Y1, Z1
+	VMOVUPS          Z1, 768(DX)
+	VPADDD.BCST      36(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             72(R10), R10
+	ADDQ             $0x00000022, BX
+	ADDQ             $0x00000022, SI
+	ADDQ             $0x00000022, DI
+	ADDQ             $0x00000022, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -12928,7 +13779,7 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z30, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -13008,10 +13859,10 @@ by4:
 	VBROADCASTSS 216(R10), Z12
 	VPXORD.BCST  256(R10), Z1, Z13
 	VPMADDUBSW   Z13, Z12, Z12
-	VPMADDWD     Z30, Z9, Z9
-	VPMADDWD     Z30, Z10, Z10
-	VPMADDWD     Z30, Z11, Z11
-	VPMADDWD     Z30, Z12, Z12
+	VPMADDWD     Z31, Z9, Z9
+	VPMADDWD     Z31, Z10, Z10
+	VPMADDWD     Z31, Z11, Z11
+	VPMADDWD     Z31, Z12, Z12
 	VBROADCASTSS 4(R10), Z13
 	VPXORD.BCST  44(R10), Z2, Z14
 	VPMADDUBSW   Z14, Z13, Z13
@@ -13024,13 +13875,13 @@ by4:
 	VBROADCASTSS 220(R10), Z16
 	VPXORD.BCST  260(R10), Z2, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 8(R10), Z13
 	VPXORD.BCST  48(R10), Z3, Z14
@@ -13044,13 +13895,13 @@ by4:
 	VBROADCASTSS 224(R10), Z16
 	VPXORD.BCST  264(R10), Z3, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 12(R10), Z13
 	VPXORD.BCST  52(R10), Z4, Z14
@@ -13064,13 +13915,13 @@ by4:
 	VBROADCASTSS 228(R10), Z16
 	VPXORD.BCST  268(R10), Z4, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 16(R10), Z13
 	VPXORD.BCST  56(R10), Z5, Z14
@@ -13084,13 +13935,13 @@ by4:
 	VBROADCASTSS 232(R10), Z16
 	VPXORD.BCST  272(R10), Z5, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 20(R10), Z13
 	VPXORD.BCST  60(R10), Z6, Z14
@@ -13104,13 +13955,13 @@ by4:
 	VBROADCASTSS 236(R10), Z16
 	VPXORD.BCST  276(R10), Z6, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 24(R10), Z13
 	VPXORD.BCST  64(R10), Z7, Z14
@@ -13124,13 +13975,13 @@ by4:
 	VBROADCASTSS 240(R10), Z16
 	VPXORD.BCST  280(R10), Z7, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 28(R10), Z13
 	VPXORD.BCST  68(R10), Z8, Z14
@@ -13144,13 +13995,13 @@ by4:
 	VBROADCASTSS 244(R10), Z16
 	VPXORD.BCST  284(R10), Z8, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z30, Z13, Z13
+	VPMADDWD     Z31, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z30, Z14, Z14
+	VPMADDWD     Z31, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z30, Z15, Z15
+	VPMADDWD     Z31, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z30, Z16, Z16
+	VPMADDWD     Z31, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VPADDD.BCST  36(R10), Z9, Z9
 	VPADDD.BCST  108(R10), Z10, Z10
@@ -13190,41 +14041,41 @@ by1:
 	VBROADCASTSS (R10), Z9
 	VPXORD.BCST  40(R10), Z1, Z10
 	VPMADDUBSW   Z10, Z9, Z9
-	VPMADDWD     Z30, Z9, Z9
+	VPMADDWD     Z31, Z9, Z9
 	VBROADCASTSS 4(R10), Z10
 	VPXORD.BCST  44(R10), Z2, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 8(R10), Z10
 	VPXORD.BCST  48(R10), Z3, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 12(R10), Z10
 	VPXORD.BCST  52(R10), Z4, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 16(R10), Z10
 	VPXORD.BCST  56(R10), Z5, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 20(R10), Z10
 	VPXORD.BCST  60(R10), Z6, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 24(R10), Z10
 	VPXORD.BCST  64(R10), Z7, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 28(R10), Z10
 	VPXORD.BCST  68(R10), Z8, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z30, Z10, Z10
+	VPMADDWD     Z31, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VPADDD.BCST  36(R10), Z9, Z9
 	VCVTDQ2PS    Z9, Z9
@@ -13250,8 +14101,8 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table21315b0f<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z31
+	VMOVUPS tableb5b57328<>+0(SB), Z30
 	JMP     start
 
 // func tileWide32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -13911,14 +14762,14 @@ TEXT ·stripVNNIQ80(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI64X4  2(BX), Z2
 	VINSERTI64X4     $0x01, 2(SI), Z2, Z2
 	VBROADCASTI64X4  2(DI), Z3
@@ -13970,29 +14821,32 @@ single:
 	VPXORD           (DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPXORD           64(DX), Z31, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPXORD           128(DX), Z31, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPXORD           192(DX), Z31, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPXORD           256(DX), Z31, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
-	PREFETCHT1       128(BX)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPXORD           320(DX), Z31, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPXORD           384(DX), Z31, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       128(DI)(R11*1)
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPXORD           448(DX), Z31, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
 	VBROADCASTI32X4  (BX), Z1
@@ -14032,14 +14886,14 @@ single:
 	VMULPS           768(DX), Z2, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x00000066, R11
 	ADDQ             $0x00000022, BX
 	ADDQ             $0x00000022, SI
 	ADDQ             $0x00000022, DI
 	ADDQ             $0x00000022, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -14274,13 +15128,13 @@ TEXT ·stripAVXVNNIQ80(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 2(BX), Y1
 	VINSERTI128    $0x01, 2(SI), Y1, Y1
 	VBROADCASTI128 18(BX), Y2
@@ -14326,36 +15180,37 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          32(DX), Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          64(DX), Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          96(DX), Y1, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          128(DX), Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          160(DX), Y1, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          192(DX), Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVDQU        table0d66ddc0<>+0(SB), Y1
 	VPXOR          224(DX), Y1, Y1
 	VBROADCASTSS   28(R8), Y3
@@ -14393,12 +15248,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000066, R9
 	ADDQ           $0x00000022, BX
 	ADDQ           $0x00000022, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -14979,12 +15834,12 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 2(BX), Y3
 	VINSERTI128    $0x01, 2(SI), Y3, Y3
 	VBROADCASTI128 2(BX)(AX*1), Y4
@@ -15013,7 +15868,7 @@ single:
 	VXORPS         Y5, Y3, Y3
 	VPMADDUBSW     Y3, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          32(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -15023,6 +15878,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          64(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -15032,7 +15888,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          96(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -15042,6 +15898,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -15053,7 +15910,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -15065,6 +15922,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -15076,7 +15934,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -15121,12 +15979,12 @@ single:
 	VBROADCASTSS   32(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           72(R8), R8
-	ADDQ           $0x00000036, R9
 	ADDQ           $0x00000012, BX
 	ADDQ           $0x00000012, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -15419,7 +16277,7 @@ constants:
 	JMP start
 
 // func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -15434,6 +16292,164 @@ TEXT ·stripWideIQ4NL(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI32X4  2(BX), Z1
+	VINSERTI32X4     $0x01, 2(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 2(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 2(R8), Z1, Z1
+	VBROADCASTI32X4  2(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 2(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 2(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 2(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  2(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 2(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 2(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 2(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  2(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 2(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 2(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 2(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     (R10), Z2
+	VPXORD.BCST      40(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           64(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPXORD.BCST      44(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPXORD.BCST      48(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPXORD.BCST      52(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPXORD.BCST      56(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     20(R10), Z3
+	VPXORD.BCST      60(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     24(R10), Z3
+	VPXORD.BCST      64(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPXORD.BCST      68(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           256(DX), Z28, Z1
+	VPMOVDW          Z1, Y1
+	VCVTPH2PS        Y1, Z1
+	VMOVUPS          Z1, 512(DX)
+	VPADDD.BCST      36(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             72(R10), R10
+	ADDQ             $0x00000012, BX
+	ADDQ             $0x00000012, SI
+	ADDQ             $0x00000012, DI
+	ADDQ             $0x00000012, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -15470,7 +16486,7 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z28, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -15503,26 +16519,26 @@ block:
 	VMOVUPS         Z4, 384(DX)
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z30, Z1
-	VPSHUFB         Z1, Z29, Z1
-	VPANDD          384(DX), Z30, Z2
-	VPSHUFB         Z2, Z29, Z2
-	VPANDD          448(DX), Z30, Z3
-	VPSHUFB         Z3, Z29, Z3
-	VPANDD          512(DX), Z30, Z4
-	VPSHUFB         Z4, Z29, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z30, Z5, Z5
-	VPSHUFB         Z5, Z29, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z30, Z6, Z6
-	VPSHUFB         Z6, Z29, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z30, Z7, Z7
-	VPSHUFB         Z7, Z29, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z30, Z8, Z8
-	VPSHUFB         Z8, Z29, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -15542,10 +16558,10 @@ by4:
 	VBROADCASTSS 216(R10), Z12
 	VPXORD.BCST  256(R10), Z1, Z13
 	VPMADDUBSW   Z13, Z12, Z12
-	VPMADDWD     Z28, Z9, Z9
-	VPMADDWD     Z28, Z10, Z10
-	VPMADDWD     Z28, Z11, Z11
-	VPMADDWD     Z28, Z12, Z12
+	VPMADDWD     Z29, Z9, Z9
+	VPMADDWD     Z29, Z10, Z10
+	VPMADDWD     Z29, Z11, Z11
+	VPMADDWD     Z29, Z12, Z12
 	VBROADCASTSS 4(R10), Z13
 	VPXORD.BCST  44(R10), Z2, Z14
 	VPMADDUBSW   Z14, Z13, Z13
@@ -15558,13 +16574,13 @@ by4:
 	VBROADCASTSS 220(R10), Z16
 	VPXORD.BCST  260(R10), Z2, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 8(R10), Z13
 	VPXORD.BCST  48(R10), Z3, Z14
@@ -15578,13 +16594,13 @@ by4:
 	VBROADCASTSS 224(R10), Z16
 	VPXORD.BCST  264(R10), Z3, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 12(R10), Z13
 	VPXORD.BCST  52(R10), Z4, Z14
@@ -15598,13 +16614,13 @@ by4:
 	VBROADCASTSS 228(R10), Z16
 	VPXORD.BCST  268(R10), Z4, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 16(R10), Z13
 	VPXORD.BCST  56(R10), Z5, Z14
@@ -15618,13 +16634,13 @@ by4:
 	VBROADCASTSS 232(R10), Z16
 	VPXORD.BCST  272(R10), Z5, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 20(R10), Z13
 	VPXORD.BCST  60(R10), Z6, Z14
@@ -15638,13 +16654,13 @@ by4:
 	VBROADCASTSS 236(R10), Z16
 	VPXORD.BCST  276(R10), Z6, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 24(R10), Z13
 	VPXORD.BCST  64(R10), Z7, Z14
@@ -15658,13 +16674,13 @@ by4:
 	VBROADCASTSS 240(R10), Z16
 	VPXORD.BCST  280(R10), Z7, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 28(R10), Z13
 	VPXORD.BCST  68(R10), Z8, Z14
@@ -15678,13 +16694,13 @@ by4:
 	VBROADCASTSS 244(R10), Z16
 	VPXORD.BCST  284(R10), Z8, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z28, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z28, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z28, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z28, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VPADDD.BCST  36(R10), Z9, Z9
 	VPADDD.BCST  108(R10), Z10, Z10
@@ -15724,41 +16740,41 @@ by1:
 	VBROADCASTSS (R10), Z9
 	VPXORD.BCST  40(R10), Z1, Z10
 	VPMADDUBSW   Z10, Z9, Z9
-	VPMADDWD     Z28, Z9, Z9
+	VPMADDWD     Z29, Z9, Z9
 	VBROADCASTSS 4(R10), Z10
 	VPXORD.BCST  44(R10), Z2, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 8(R10), Z10
 	VPXORD.BCST  48(R10), Z3, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 12(R10), Z10
 	VPXORD.BCST  52(R10), Z4, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 16(R10), Z10
 	VPXORD.BCST  56(R10), Z5, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 20(R10), Z10
 	VPXORD.BCST  60(R10), Z6, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 24(R10), Z10
 	VPXORD.BCST  64(R10), Z7, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 28(R10), Z10
 	VPXORD.BCST  68(R10), Z8, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VPADDD.BCST  36(R10), Z9, Z9
 	VCVTDQ2PS    Z9, Z9
@@ -15784,10 +16800,10 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS tablef086e319<>+0(SB), Z29
-	VMOVUPS table21315b0f<>+0(SB), Z28
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tablef086e319<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS tableb5b57328<>+0(SB), Z28
 	JMP     start
 
 // func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -15806,14 +16822,14 @@ TEXT ·stripVNNIIQ4NL(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI32X4  2(BX), Z1
 	VINSERTI32X4     $0x01, 2(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 2(DI), Z1, Z1
@@ -15846,34 +16862,41 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -15915,14 +16938,14 @@ single:
 	VMULPS           512(DX), Z2, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x00000036, R11
 	ADDQ             $0x00000012, BX
 	ADDQ             $0x00000012, SI
 	ADDQ             $0x00000012, DI
 	ADDQ             $0x00000012, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -16146,13 +17169,13 @@ TEXT ·stripAVXVNNIIQ4NL(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 2(BX), Y1
 	VINSERTI128    $0x01, 2(SI), Y1, Y1
 	VBROADCASTI128 2(BX)(AX*1), Y2
@@ -16180,26 +17203,28 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -16207,7 +17232,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -16215,6 +17240,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -16222,7 +17248,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -16263,12 +17289,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000036, R9
 	ADDQ           $0x00000012, BX
 	ADDQ           $0x00000012, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -17286,8 +18312,7 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table9f568c76<>+0(SB), Y2
 
@@ -17343,6 +18368,7 @@ single:
 	VBROADCASTSS   8(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)
 	VPAND          96(DX), Y2, Y3
 	VBROADCASTSS   12(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
@@ -17419,7 +18445,6 @@ single:
 	VPAND          128(DX), Y2, Y3
 	VBROADCASTSS   24(R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     (BX)(R9*1)
 	VPAND          160(DX), Y2, Y3
 	VBROADCASTSS   28(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
@@ -17428,6 +18453,7 @@ single:
 	VBROADCASTSS   32(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          224(DX), Y2, Y3
 	VBROADCASTSS   36(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
@@ -17460,13 +18486,13 @@ single:
 	VBROADCASTSS   52(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x02, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   56(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x02, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17507,7 +18533,7 @@ single:
 	VBROADCASTSS   80(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        224(DX), Y3
 	VPSRLD         $0x02, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17548,6 +18574,7 @@ single:
 	VBROADCASTSS   104(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17575,7 +18602,6 @@ single:
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   120(R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        160(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17588,6 +18614,7 @@ single:
 	VBROADCASTSS   128(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17622,13 +18649,13 @@ single:
 	VBROADCASTSS   148(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x06, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   152(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x06, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17669,7 +18696,7 @@ single:
 	VBROADCASTSS   176(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        224(DX), Y3
 	VPSRLD         $0x06, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17744,6 +18771,7 @@ single:
 	VBROADCASTSS   200(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1088(BX)
 	VPAND          672(DX), Y2, Y3
 	VBROADCASTSS   204(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
@@ -17767,7 +18795,6 @@ single:
 	VPAND          704(DX), Y2, Y3
 	VBROADCASTSS   216(R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     192(BX)(R9*1)
 	VPAND          736(DX), Y2, Y3
 	VBROADCASTSS   220(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
@@ -17776,6 +18803,7 @@ single:
 	VBROADCASTSS   224(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1088(BX)(AX*1)
 	VPAND          800(DX), Y2, Y3
 	VBROADCASTSS   228(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
@@ -17808,13 +18836,13 @@ single:
 	VBROADCASTSS   244(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        640(DX), Y3
 	VPSRLD         $0x02, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   248(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        672(DX), Y3
 	VPSRLD         $0x02, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17855,7 +18883,7 @@ single:
 	VBROADCASTSS   272(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        800(DX), Y3
 	VPSRLD         $0x02, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17896,6 +18924,7 @@ single:
 	VBROADCASTSS   296(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1088(SI)
 	VMOVUPS        672(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17923,7 +18952,6 @@ single:
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   312(R8), Y4
 	VPMADDUBSW     Y4, Y3, Y4
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        736(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17936,6 +18964,7 @@ single:
 	VBROADCASTSS   320(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        800(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -17970,13 +18999,13 @@ single:
 	VBROADCASTSS   340(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     320(BX)(R9*1)
 	VMOVUPS        640(DX), Y3
 	VPSRLD         $0x06, Y3, Y3
 	VPAND          Y2, Y3, Y3
 	VBROADCASTSS   344(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        672(DX), Y3
 	VPSRLD         $0x06, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -18017,7 +19046,7 @@ single:
 	VBROADCASTSS   368(R8), Y5
 	VPMADDUBSW     Y5, Y3, Y5
 	VPADDW         Y5, Y4, Y4
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        800(DX), Y3
 	VPSRLD         $0x06, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -18042,12 +19071,12 @@ single:
 	VBROADCASTSS   376(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           384(R8), R8
-	ADDQ           $0x000000fc, R9
 	ADDQ           $0x00000054, BX
 	ADDQ           $0x00000054, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -18933,7 +19962,7 @@ constants:
 	JMP group
 
 // func stripWideQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ2K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -18948,6 +19977,710 @@ TEXT ·stripWideQ2K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	VBROADCASTI64X4  16(BX), Z2
+	VINSERTI64X4     $0x01, 16(SI), Z2, Z2
+	VBROADCASTI64X4  16(DI), Z3
+	VINSERTI64X4     $0x01, 16(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  16(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 16(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  16(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 16(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  16(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 16(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  16(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 16(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  16(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 16(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  16(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 16(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, (DX)
+	VMOVUPS          Z7, 64(DX)
+	VMOVUPS          Z9, 128(DX)
+	VMOVUPS          Z5, 192(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 256(DX)
+	VMOVUPS          Z8, 320(DX)
+	VMOVUPS          Z1, 384(DX)
+	VMOVUPS          Z6, 448(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)
+	VPANDD           64(DX), Z31, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           128(DX), Z31, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*1)
+	VPANDD           192(DX), Z31, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 512(DX)
+	VMOVUPS          Z5, 576(DX)
+	VMOVUPS          Z6, 640(DX)
+	VMOVUPS          Z4, 704(DX)
+	VPANDD           512(DX), Z29, Z1
+	VCVTDQ2PS        Z1, Z1
+	VBROADCASTI32X4  68(BX), Z3
+	VINSERTI32X4     $0x01, 68(SI), Z3, Z3
+	VINSERTI32X4     $0x02, 68(DI), Z3, Z3
+	VINSERTI32X4     $0x03, 68(R8), Z3, Z3
+	VBROADCASTI32X4  68(BX)(AX*1), Z4
+	VINSERTI32X4     $0x01, 68(SI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 68(DI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 68(R8)(AX*1), Z4, Z4
+	VBROADCASTI32X4  68(BX)(AX*2), Z5
+	VINSERTI32X4     $0x01, 68(SI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x02, 68(DI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x03, 68(R8)(AX*2), Z5, Z5
+	VBROADCASTI32X4  68(BX)(CX*1), Z6
+	VINSERTI32X4     $0x01, 68(SI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x02, 68(DI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x03, 68(R8)(CX*1), Z6, Z6
+	VPUNPCKLDQ       Z4, Z3, Z7
+	VPUNPCKLDQ       Z6, Z5, Z8
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKHDQ       Z6, Z5, Z5
+	VPUNPCKLQDQ      Z8, Z7, Z4
+	VPUNPCKHQDQ      Z8, Z7, Z6
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VPUNPCKHQDQ      Z5, Z3, Z5
+	VMOVUPS          Z4, 768(DX)
+	VMOVUPS          Z6, 832(DX)
+	VMOVUPS          Z7, 896(DX)
+	VMOVUPS          Z5, 960(DX)
+	VPANDD           960(DX), Z28, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1024(DX)
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x04, 512(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VPSRLD           $0x10, 960(DX), Z4
+	VPANDD           Z28, Z4, Z4
+	VPMOVDW          Z4, Y4
+	VCVTPH2PS        Y4, Z4
+	VMOVUPS          Z4, 1088(DX)
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 20(R10), Z3, Z2
+	VFMADD231PS.BCST 16(R10), Z2, Z0
+	VPANDD           256(DX), Z31, Z1
+	VBROADCASTSS     24(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	VPANDD           320(DX), Z31, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           384(DX), Z31, Z1
+	VBROADCASTSS     32(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           448(DX), Z31, Z1
+	VBROADCASTSS     36(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x08, 512(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x0c, 512(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 44(R10), Z3, Z2
+	VFMADD231PS.BCST 40(R10), Z2, Z0
+	VPSRLD           $0x02, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     48(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)
+	VPSRLD           $0x02, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     52(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     56(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*1)
+	VPSRLD           $0x02, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     60(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x10, 512(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x14, 512(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 68(R10), Z3, Z2
+	VFMADD231PS.BCST 64(R10), Z2, Z0
+	VPSRLD           $0x02, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     72(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	VPSRLD           $0x02, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     76(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     80(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(CX*1)
+	VPSRLD           $0x02, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     84(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x18, 512(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x1c, 512(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 92(R10), Z3, Z2
+	VFMADD231PS.BCST 88(R10), Z2, Z0
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     96(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(DI)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     100(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     104(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     108(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPANDD           576(DX), Z29, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x04, 576(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 116(R10), Z3, Z2
+	VFMADD231PS.BCST 112(R10), Z2, Z0
+	VPSRLD           $0x04, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     120(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	VPSRLD           $0x04, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     124(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     128(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     132(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x08, 576(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x0c, 576(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 140(R10), Z3, Z2
+	VFMADD231PS.BCST 136(R10), Z2, Z0
+	VPSRLD           $0x06, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     144(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)
+	VPSRLD           $0x06, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     148(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     152(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x06, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     156(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x10, 576(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x14, 576(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 164(R10), Z3, Z2
+	VFMADD231PS.BCST 160(R10), Z2, Z0
+	VPSRLD           $0x06, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     168(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	VPSRLD           $0x06, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     172(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     176(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x06, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     180(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x18, 576(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x1c, 576(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 188(R10), Z3, Z2
+	VFMADD231PS.BCST 184(R10), Z2, Z0
+	VBROADCASTI64X4  48(BX), Z2
+	VINSERTI64X4     $0x01, 48(SI), Z2, Z2
+	VBROADCASTI64X4  48(DI), Z3
+	VINSERTI64X4     $0x01, 48(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  48(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 48(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  48(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 48(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  48(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 48(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  48(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 48(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  48(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 48(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  48(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 48(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 1152(DX)
+	VMOVUPS          Z7, 1216(DX)
+	VMOVUPS          Z9, 1280(DX)
+	VMOVUPS          Z5, 1344(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 1408(DX)
+	VMOVUPS          Z8, 1472(DX)
+	VMOVUPS          Z1, 1536(DX)
+	VMOVUPS          Z6, 1600(DX)
+	VPANDD           1152(DX), Z31, Z1
+	VBROADCASTSS     192(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)
+	VPANDD           1216(DX), Z31, Z1
+	VBROADCASTSS     196(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           1280(DX), Z31, Z1
+	VBROADCASTSS     200(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(AX*1)
+	VPANDD           1344(DX), Z31, Z1
+	VBROADCASTSS     204(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPANDD           640(DX), Z29, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x04, 640(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 212(R10), Z3, Z2
+	VFMADD231PS.BCST 208(R10), Z2, Z0
+	VPANDD           1408(DX), Z31, Z1
+	VBROADCASTSS     216(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
+	VPANDD           1472(DX), Z31, Z1
+	VBROADCASTSS     220(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           1536(DX), Z31, Z1
+	VBROADCASTSS     224(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(CX*1)
+	VPANDD           1600(DX), Z31, Z1
+	VBROADCASTSS     228(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x08, 640(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x0c, 640(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 236(R10), Z3, Z2
+	VFMADD231PS.BCST 232(R10), Z2, Z0
+	VPSRLD           $0x02, 1152(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     240(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(SI)
+	VPSRLD           $0x02, 1216(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     244(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 1280(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     248(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*1)
+	VPSRLD           $0x02, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     252(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x10, 640(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x14, 640(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 260(R10), Z3, Z2
+	VFMADD231PS.BCST 256(R10), Z2, Z0
+	VPSRLD           $0x02, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     264(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(SI)(AX*2)
+	VPSRLD           $0x02, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     268(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     272(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(CX*1)
+	VPSRLD           $0x02, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     276(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x18, 640(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x1c, 640(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 284(R10), Z3, Z2
+	VFMADD231PS.BCST 280(R10), Z2, Z0
+	VPSRLD           $0x04, 1152(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     288(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)
+	VPSRLD           $0x04, 1216(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     292(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 1280(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     296(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*1)
+	VPSRLD           $0x04, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     300(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPANDD           704(DX), Z29, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x04, 704(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 308(R10), Z3, Z2
+	VFMADD231PS.BCST 304(R10), Z2, Z0
+	VPSRLD           $0x04, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     312(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)(AX*2)
+	VPSRLD           $0x04, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     316(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     320(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(CX*1)
+	VPSRLD           $0x04, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     324(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x08, 704(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x0c, 704(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 332(R10), Z3, Z2
+	VFMADD231PS.BCST 328(R10), Z2, Z0
+	VPSRLD           $0x06, 1152(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     336(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)
+	VPSRLD           $0x06, 1216(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     340(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 1280(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     344(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(AX*1)
+	VPSRLD           $0x06, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     348(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x10, 704(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x14, 704(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 356(R10), Z3, Z2
+	VFMADD231PS.BCST 352(R10), Z2, Z0
+	VPSRLD           $0x06, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     360(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
+	VPSRLD           $0x06, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     364(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     368(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(CX*1)
+	VPSRLD           $0x06, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     372(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPSRLD           $0x18, 704(DX), Z1
+	VPANDD           Z29, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1024(DX), Z1, Z1
+	VPSRLD           $0x1c, 704(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 380(R10), Z3, Z2
+	VFMADD231PS.BCST 376(R10), Z2, Z0
+	LEAQ             384(R10), R10
+	ADDQ             $0x00000054, BX
+	ADDQ             $0x00000054, SI
+	ADDQ             $0x00000054, DI
+	ADDQ             $0x00000054, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -18981,7 +20714,7 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z29, Z0
 	VCVTDQ2PS       Z0, Z0
 	VBROADCASTI32X4 68(BX), Z1
 	VINSERTI32X4    $0x01, 68(SI), Z1, Z1
@@ -19011,16 +20744,16 @@ block:
 	VMOVUPS         Z4, 320(DX)
 	VMOVUPS         Z5, 384(DX)
 	VMOVUPS         Z3, 448(DX)
-	VPANDD          448(DX), Z30, Z1
+	VPANDD          448(DX), Z28, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 512(DX)
 	VMULPS          512(DX), Z0, Z0
 	VPSRLD          $0x04, (DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z29, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VPSRLD          $0x10, 448(DX), Z2
-	VPANDD          Z30, Z2, Z2
+	VPANDD          Z28, Z2, Z2
 	VPMOVDW         Z2, Y2
 	VCVTPH2PS       Y2, Z2
 	VMOVUPS         Z2, 576(DX)
@@ -19075,52 +20808,52 @@ block:
 	VMOVUPS         Z9, 960(DX)
 	VMOVUPS         Z2, 1024(DX)
 	VMOVUPS         Z7, 1088(DX)
-	VPANDD          640(DX), Z29, Z2
-	VPANDD          704(DX), Z29, Z3
-	VPANDD          768(DX), Z29, Z4
-	VPANDD          832(DX), Z29, Z5
+	VPANDD          640(DX), Z31, Z2
+	VPANDD          704(DX), Z31, Z3
+	VPANDD          768(DX), Z31, Z4
+	VPANDD          832(DX), Z31, Z5
 	MOVL            $0x00000001, R12
 	JMP             rows
 
 group1:
 	PREFETCHT1 128(R11)
 	VPSRLD     $0x08, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, (DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
-	VPANDD     896(DX), Z29, Z2
-	VPANDD     960(DX), Z29, Z3
-	VPANDD     1024(DX), Z29, Z4
-	VPANDD     1088(DX), Z29, Z5
+	VPANDD     896(DX), Z31, Z2
+	VPANDD     960(DX), Z31, Z3
+	VPANDD     1024(DX), Z31, Z4
+	VPANDD     1088(DX), Z31, Z5
 	MOVL       $0x00000002, R12
 	JMP        rows
 
 group2:
 	PREFETCHT1 192(R11)
 	VPSRLD     $0x10, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, (DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 640(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 704(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 768(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 832(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000003, R12
 	JMP        rows
 
@@ -19128,68 +20861,68 @@ group3:
 	PREFETCHT1 256(R11)
 	PREFETCHT1 320(R11)
 	VPSRLD     $0x18, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, (DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000004, R12
 	JMP        rows
 
 group4:
 	PREFETCHT1 384(R11)
-	VPANDD     64(DX), Z31, Z0
+	VPANDD     64(DX), Z29, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x04, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 640(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 704(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 768(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 832(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000005, R12
 	JMP        rows
 
 group5:
 	PREFETCHT1 448(R11)
 	VPSRLD     $0x08, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000006, R12
 	JMP        rows
 
@@ -19197,56 +20930,56 @@ group6:
 	PREFETCHT1 512(R11)
 	PREFETCHT1 576(R11)
 	VPSRLD     $0x10, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 640(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 704(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 768(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 832(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000007, R12
 	JMP        rows
 
 group7:
 	PREFETCHT1 640(R11)
 	VPSRLD     $0x18, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000008, R12
 	JMP        rows
 
 group8:
 	PREFETCHT1      704(R11)
-	VPANDD          128(DX), Z31, Z0
+	VPANDD          128(DX), Z29, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          512(DX), Z0, Z0
 	VPSRLD          $0x04, 128(DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z29, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          576(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -19299,10 +21032,10 @@ group8:
 	VMOVUPS         Z9, 1472(DX)
 	VMOVUPS         Z2, 1536(DX)
 	VMOVUPS         Z7, 1600(DX)
-	VPANDD          1152(DX), Z29, Z2
-	VPANDD          1216(DX), Z29, Z3
-	VPANDD          1280(DX), Z29, Z4
-	VPANDD          1344(DX), Z29, Z5
+	VPANDD          1152(DX), Z31, Z2
+	VPANDD          1216(DX), Z31, Z3
+	VPANDD          1280(DX), Z31, Z4
+	VPANDD          1344(DX), Z31, Z5
 	MOVL            $0x00000009, R12
 	JMP             rows
 
@@ -19310,157 +21043,157 @@ group9:
 	PREFETCHT1 768(R11)
 	PREFETCHT1 832(R11)
 	VPSRLD     $0x08, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
-	VPANDD     1408(DX), Z29, Z2
-	VPANDD     1472(DX), Z29, Z3
-	VPANDD     1536(DX), Z29, Z4
-	VPANDD     1600(DX), Z29, Z5
+	VPANDD     1408(DX), Z31, Z2
+	VPANDD     1472(DX), Z31, Z3
+	VPANDD     1536(DX), Z31, Z4
+	VPANDD     1600(DX), Z31, Z5
 	MOVL       $0x0000000a, R12
 	JMP        rows
 
 group10:
 	PREFETCHT1 896(R11)
 	VPSRLD     $0x10, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 1152(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1216(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1280(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1344(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000b, R12
 	JMP        rows
 
 group11:
 	PREFETCHT1 960(R11)
 	VPSRLD     $0x18, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000c, R12
 	JMP        rows
 
 group12:
 	PREFETCHT1 1024(R11)
 	PREFETCHT1 1088(R11)
-	VPANDD     192(DX), Z31, Z0
+	VPANDD     192(DX), Z29, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x04, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1152(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1216(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1280(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1344(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000d, R12
 	JMP        rows
 
 group13:
 	PREFETCHT1 1152(R11)
 	VPSRLD     $0x08, 192(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000e, R12
 	JMP        rows
 
 group14:
 	PREFETCHT1 1216(R11)
 	VPSRLD     $0x10, 192(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 1152(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 1216(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 1280(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 1344(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000f, R12
 	JMP        rows
 
 group15:
 	PREFETCHT1 1280(R11)
 	VPSRLD     $0x18, 192(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000010, R12
 
 rows:
@@ -19514,10 +21247,10 @@ by4:
 	VBROADCASTSS     84(R10), Z10
 	VPMADDUBSW       Z10, Z5, Z10
 	VPADDW           Z10, Z9, Z9
-	VPMADDWD         Z28, Z6, Z6
-	VPMADDWD         Z28, Z7, Z7
-	VPMADDWD         Z28, Z8, Z8
-	VPMADDWD         Z28, Z9, Z9
+	VPMADDWD         Z30, Z6, Z6
+	VPMADDWD         Z30, Z7, Z7
+	VPMADDWD         Z30, Z8, Z8
+	VPMADDWD         Z30, Z9, Z9
 	VCVTDQ2PS        Z6, Z6
 	VCVTDQ2PS        Z7, Z7
 	VCVTDQ2PS        Z8, Z8
@@ -19564,7 +21297,7 @@ by1:
 	VBROADCASTSS     12(R10), Z7
 	VPMADDUBSW       Z7, Z5, Z7
 	VPADDW           Z7, Z6, Z6
-	VPMADDWD         Z28, Z6, Z6
+	VPMADDWD         Z30, Z6, Z6
 	VCVTDQ2PS        Z6, Z6
 	VMULPS           Z0, Z6, Z6
 	VFMADD231PS.BCST 20(R10), Z1, Z6
@@ -19640,10 +21373,10 @@ above14:
 	RET
 
 constants:
-	VMOVUPS table7cd59b78<>+0(SB), Z31
-	VMOVUPS tableb5b57328<>+0(SB), Z30
-	VMOVUPS table9f568c76<>+0(SB), Z29
-	VMOVUPS table21315b0f<>+0(SB), Z28
+	VMOVUPS table9f568c76<>+0(SB), Z31
+	VMOVUPS table21315b0f<>+0(SB), Z30
+	VMOVUPS table7cd59b78<>+0(SB), Z29
+	VMOVUPS tableb5b57328<>+0(SB), Z28
 	JMP     start
 
 // func tileWide16MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -19907,11 +21640,10 @@ TEXT ·stripVNNIQ2K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
 	VBROADCASTI64X4  16(BX), Z2
@@ -19965,11 +21697,12 @@ single:
 	VPANDD           (DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
+	PREFETCHT0       1024(BX)
 	VPANDD           64(DX), Z31, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (BX)(R11*1)
 	VPANDD           128(DX), Z31, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(AX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
 	VBROADCASTI32X4  (BX), Z1
@@ -20051,12 +21784,12 @@ single:
 	VPANDD           256(DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
 	VPANDD           320(DX), Z31, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
 	VPANDD           384(DX), Z31, Z1
 	VPDPBUSD.BCST    32(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           448(DX), Z31, Z1
 	VPDPBUSD.BCST    36(R10), Z1, Z2
 	VPSRLD           $0x08, 512(DX), Z1
@@ -20075,13 +21808,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    48(R10), Z1, Z2
+	PREFETCHT0       1024(SI)
 	VPSRLD           $0x02, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    52(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
 	VPSRLD           $0x02, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    56(R10), Z1, Z2
+	PREFETCHT0       1024(SI)(AX*1)
 	VPSRLD           $0x02, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    60(R10), Z1, Z2
@@ -20101,14 +21835,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    72(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
 	VPSRLD           $0x02, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    76(R10), Z1, Z2
 	VPSRLD           $0x02, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    80(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPSRLD           $0x02, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    84(R10), Z1, Z2
@@ -20128,13 +21862,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    96(R10), Z1, Z2
+	PREFETCHT0       1024(DI)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    100(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    104(R10), Z1, Z2
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    108(R10), Z1, Z2
@@ -20153,14 +21888,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    120(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
 	VPSRLD           $0x04, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    124(R10), Z1, Z2
 	VPSRLD           $0x04, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    128(R10), Z1, Z2
-	PREFETCHT1       128(BX)(R11*1)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    132(R10), Z1, Z2
@@ -20180,13 +21915,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    144(R10), Z1, Z2
+	PREFETCHT0       1024(R8)
 	VPSRLD           $0x06, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    148(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
 	VPSRLD           $0x06, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    152(R10), Z1, Z2
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x06, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    156(R10), Z1, Z2
@@ -20206,14 +21942,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    168(R10), Z1, Z2
-	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
 	VPSRLD           $0x06, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    172(R10), Z1, Z2
 	VPSRLD           $0x06, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    176(R10), Z1, Z2
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x06, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    180(R10), Z1, Z2
@@ -20280,11 +22016,12 @@ single:
 	VPANDD           1152(DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    192(R10), Z1, Z2
+	PREFETCHT0       1088(BX)
 	VPANDD           1216(DX), Z31, Z1
 	VPDPBUSD.BCST    196(R10), Z1, Z2
-	PREFETCHT1       192(BX)(R11*1)
 	VPANDD           1280(DX), Z31, Z1
 	VPDPBUSD.BCST    200(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(AX*1)
 	VPANDD           1344(DX), Z31, Z1
 	VPDPBUSD.BCST    204(R10), Z1, Z2
 	VPANDD           640(DX), Z30, Z1
@@ -20301,12 +22038,12 @@ single:
 	VPANDD           1408(DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    216(R10), Z1, Z2
-	PREFETCHT1       192(SI)(R11*1)
+	PREFETCHT0       1088(BX)(AX*2)
 	VPANDD           1472(DX), Z31, Z1
 	VPDPBUSD.BCST    220(R10), Z1, Z2
 	VPANDD           1536(DX), Z31, Z1
 	VPDPBUSD.BCST    224(R10), Z1, Z2
-	PREFETCHT1       192(DI)(R11*1)
+	PREFETCHT0       1088(BX)(CX*1)
 	VPANDD           1600(DX), Z31, Z1
 	VPDPBUSD.BCST    228(R10), Z1, Z2
 	VPSRLD           $0x08, 640(DX), Z1
@@ -20325,13 +22062,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    240(R10), Z1, Z2
+	PREFETCHT0       1088(SI)
 	VPSRLD           $0x02, 1216(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    244(R10), Z1, Z2
-	PREFETCHT1       192(R8)(R11*1)
 	VPSRLD           $0x02, 1280(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    248(R10), Z1, Z2
+	PREFETCHT0       1088(SI)(AX*1)
 	VPSRLD           $0x02, 1344(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    252(R10), Z1, Z2
@@ -20351,14 +22089,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    264(R10), Z1, Z2
-	PREFETCHT1       256(BX)(R11*1)
+	PREFETCHT0       1088(SI)(AX*2)
 	VPSRLD           $0x02, 1472(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    268(R10), Z1, Z2
 	VPSRLD           $0x02, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    272(R10), Z1, Z2
-	PREFETCHT1       256(SI)(R11*1)
+	PREFETCHT0       1088(SI)(CX*1)
 	VPSRLD           $0x02, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    276(R10), Z1, Z2
@@ -20378,13 +22116,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    288(R10), Z1, Z2
+	PREFETCHT0       1088(DI)
 	VPSRLD           $0x04, 1216(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    292(R10), Z1, Z2
-	PREFETCHT1       256(DI)(R11*1)
 	VPSRLD           $0x04, 1280(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    296(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(AX*1)
 	VPSRLD           $0x04, 1344(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    300(R10), Z1, Z2
@@ -20403,14 +22142,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    312(R10), Z1, Z2
-	PREFETCHT1       256(R8)(R11*1)
+	PREFETCHT0       1088(DI)(AX*2)
 	VPSRLD           $0x04, 1472(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    316(R10), Z1, Z2
 	VPSRLD           $0x04, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    320(R10), Z1, Z2
-	PREFETCHT1       320(BX)(R11*1)
+	PREFETCHT0       1088(DI)(CX*1)
 	VPSRLD           $0x04, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    324(R10), Z1, Z2
@@ -20430,13 +22169,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    336(R10), Z1, Z2
+	PREFETCHT0       1088(R8)
 	VPSRLD           $0x06, 1216(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    340(R10), Z1, Z2
-	PREFETCHT1       320(SI)(R11*1)
 	VPSRLD           $0x06, 1280(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    344(R10), Z1, Z2
+	PREFETCHT0       1088(R8)(AX*1)
 	VPSRLD           $0x06, 1344(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    348(R10), Z1, Z2
@@ -20456,14 +22196,14 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    360(R10), Z1, Z2
-	PREFETCHT1       320(DI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*2)
 	VPSRLD           $0x06, 1472(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    364(R10), Z1, Z2
 	VPSRLD           $0x06, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    368(R10), Z1, Z2
-	PREFETCHT1       320(R8)(R11*1)
+	PREFETCHT0       1088(R8)(CX*1)
 	VPSRLD           $0x06, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    372(R10), Z1, Z2
@@ -20480,14 +22220,14 @@ single:
 	VFMADD231PS.BCST 380(R10), Z3, Z2
 	VFMADD231PS.BCST 376(R10), Z2, Z0
 	LEAQ             384(R10), R10
-	ADDQ             $0x000000fc, R11
 	ADDQ             $0x00000054, BX
 	ADDQ             $0x00000054, SI
 	ADDQ             $0x00000054, DI
 	ADDQ             $0x00000054, R8
 	SUBQ             $0x00000100, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -21376,11 +23116,10 @@ TEXT ·stripAVXVNNIQ2K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
 	VBROADCASTI128 16(BX), Y1
@@ -21436,6 +23175,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)
 	VMOVUPS        96(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   12(R8), Y3
@@ -21513,7 +23253,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
 	VMOVUPS        160(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   28(R8), Y3
@@ -21522,6 +23261,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   32(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        224(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   36(R8), Y3
@@ -21553,12 +23293,12 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   52(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   56(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21596,7 +23336,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   80(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21634,6 +23374,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   104(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21660,7 +23401,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   120(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        160(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21671,6 +23411,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   128(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21703,12 +23444,12 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   148(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   152(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21746,7 +23487,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   176(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21821,6 +23562,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   200(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)
 	VMOVUPS        672(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   204(R8), Y3
@@ -21845,7 +23587,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   216(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(BX)(R9*1)
 	VMOVUPS        736(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   220(R8), Y3
@@ -21854,6 +23595,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   224(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        800(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   228(R8), Y3
@@ -21885,12 +23627,12 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   244(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        640(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   248(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        672(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21928,7 +23670,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   272(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        800(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21966,6 +23708,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   296(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)
 	VMOVUPS        672(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -21992,7 +23735,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   312(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        736(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -22003,6 +23745,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   320(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        800(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -22035,12 +23778,12 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   340(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(BX)(R9*1)
 	VMOVUPS        640(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   344(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        672(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -22078,7 +23821,7 @@ single:
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VBROADCASTSS   368(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        800(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -22101,12 +23844,12 @@ single:
 	VBROADCASTSS   376(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           384(R8), R8
-	ADDQ           $0x000000fc, R9
 	ADDQ           $0x00000054, BX
 	ADDQ           $0x00000054, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -23766,8 +25509,7 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table9f568c76<>+0(SB), Y2
 	VMOVUPS table395ff3d8<>+0(SB), Y3
@@ -23876,6 +25618,7 @@ single:
 	VBROADCASTSS   8(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(BX)
 	VPAND          96(DX), Y2, Y4
 	VMOVUPS        352(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -23928,7 +25671,6 @@ single:
 	VMULPS         Y4, Y5, Y5
 	VBROADCASTSS   16(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     (BX)(R9*1)
 	VPAND          128(DX), Y2, Y4
 	VMOVUPS        384(DX), Y5
 	VPSLLD         $0x02, Y5, Y5
@@ -23952,6 +25694,7 @@ single:
 	VBROADCASTSS   32(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          224(DX), Y2, Y4
 	VMOVUPS        480(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -23986,7 +25729,6 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   48(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     (SI)(R9*1)
 	VMOVUPS        32(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24007,6 +25749,7 @@ single:
 	VBROADCASTSS   56(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        96(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24042,7 +25785,6 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   72(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     64(BX)(R9*1)
 	VMOVUPS        160(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24063,6 +25805,7 @@ single:
 	VBROADCASTSS   80(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        224(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24105,7 +25848,6 @@ single:
 	VBROADCASTSS   100(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        64(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24114,6 +25856,7 @@ single:
 	VBROADCASTSS   104(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(SI)
 	VMOVUPS        96(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24154,7 +25897,6 @@ single:
 	VBROADCASTSS   124(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        192(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24163,6 +25905,7 @@ single:
 	VBROADCASTSS   128(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24217,7 +25960,7 @@ single:
 	VBROADCASTSS   152(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        96(DX), Y4
 	VPSRLD         $0x06, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24273,7 +26016,7 @@ single:
 	VBROADCASTSS   176(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     192(BX)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        224(DX), Y4
 	VPSRLD         $0x06, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24364,6 +26107,7 @@ single:
 	VBROADCASTSS   200(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(BX)
 	VPAND          768(DX), Y2, Y4
 	VMOVUPS        352(DX), Y6
 	VPSRLD         $0x02, Y6, Y6
@@ -24389,7 +26133,6 @@ single:
 	VMULPS         Y4, Y5, Y5
 	VBROADCASTSS   208(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     192(SI)(R9*1)
 	VPAND          800(DX), Y2, Y4
 	VMOVUPS        384(DX), Y5
 	VPSRLD         $0x02, Y5, Y5
@@ -24413,6 +26156,7 @@ single:
 	VBROADCASTSS   224(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(BX)(AX*1)
 	VPAND          896(DX), Y2, Y4
 	VMOVUPS        480(DX), Y6
 	VPSRLD         $0x02, Y6, Y6
@@ -24447,7 +26191,6 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   240(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     256(BX)(R9*1)
 	VMOVUPS        704(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24468,6 +26211,7 @@ single:
 	VBROADCASTSS   248(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        768(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24503,7 +26247,6 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   264(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        832(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24524,6 +26267,7 @@ single:
 	VBROADCASTSS   272(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        896(DX), Y4
 	VPSRLD         $0x02, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24570,7 +26314,6 @@ single:
 	VBROADCASTSS   292(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     320(BX)(R9*1)
 	VMOVUPS        736(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24581,6 +26324,7 @@ single:
 	VBROADCASTSS   296(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(SI)
 	VMOVUPS        768(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24627,7 +26371,6 @@ single:
 	VBROADCASTSS   316(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     320(SI)(R9*1)
 	VMOVUPS        864(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24638,6 +26381,7 @@ single:
 	VBROADCASTSS   320(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        896(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24694,7 +26438,7 @@ single:
 	VBROADCASTSS   344(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        768(DX), Y4
 	VPSRLD         $0x06, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24751,7 +26495,7 @@ single:
 	VBROADCASTSS   368(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     384(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        896(DX), Y4
 	VPSRLD         $0x06, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -24780,12 +26524,12 @@ single:
 	VBROADCASTSS   376(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
 	LEAQ           384(R8), R8
-	ADDQ           $0x0000014a, R9
 	ADDQ           $0x0000006e, BX
 	ADDQ           $0x0000006e, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -25920,7 +27664,7 @@ constants:
 	JMP group
 
 // func stripWideQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ3K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -25935,6 +27679,911 @@ TEXT ·stripWideQ3K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	VBROADCASTI64X4  32(BX), Z2
+	VINSERTI64X4     $0x01, 32(SI), Z2, Z2
+	VBROADCASTI64X4  32(DI), Z3
+	VINSERTI64X4     $0x01, 32(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  32(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 32(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  32(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 32(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  32(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 32(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  32(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 32(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  32(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 32(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  32(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 32(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, (DX)
+	VMOVUPS          Z7, 64(DX)
+	VMOVUPS          Z9, 128(DX)
+	VMOVUPS          Z5, 192(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 256(DX)
+	VMOVUPS          Z8, 320(DX)
+	VMOVUPS          Z1, 384(DX)
+	VMOVUPS          Z6, 448(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTI64X4  (BX), Z3
+	VINSERTI64X4     $0x01, (SI), Z3, Z3
+	VBROADCASTI64X4  (DI), Z4
+	VINSERTI64X4     $0x01, (R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  (BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, (SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  (DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, (R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  (BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, (SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  (DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, (R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  (BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, (SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  (DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, (R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z11, Z10, Z4
+	VPUNPCKHQDQ      Z11, Z10, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z10
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 512(DX)
+	VMOVUPS          Z8, 576(DX)
+	VMOVUPS          Z10, 640(DX)
+	VMOVUPS          Z6, 704(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z7
+	VPUNPCKLQDQ      Z4, Z2, Z5
+	VPUNPCKHQDQ      Z4, Z2, Z9
+	VPUNPCKLQDQ      Z7, Z3, Z2
+	VPUNPCKHQDQ      Z7, Z3, Z7
+	VMOVUPS          Z5, 768(DX)
+	VMOVUPS          Z9, 832(DX)
+	VMOVUPS          Z2, 896(DX)
+	VMOVUPS          Z7, 960(DX)
+	VPSLLD           $0x02, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)
+	VPANDD           64(DX), Z31, Z1
+	VPSLLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           128(DX), Z31, Z1
+	VPSLLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*1)
+	VPANDD           192(DX), Z31, Z1
+	VPSLLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VBROADCASTI32X4  94(BX), Z1
+	VINSERTI32X4     $0x01, 94(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 94(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 94(R8), Z1, Z1
+	VBROADCASTI32X4  94(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 94(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 94(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 94(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  94(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 94(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 94(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 94(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  94(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 94(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 94(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 94(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 1024(DX)
+	VMOVUPS          Z5, 1088(DX)
+	VMOVUPS          Z6, 1152(DX)
+	VMOVUPS          Z4, 1216(DX)
+	VPSRLD           $0x10, 1024(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x0c, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VPSRLD           $0x10, 1216(DX), Z3
+	VPANDD           Z25, Z3, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1280(DX)
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      20(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 16(R10), Z2, Z0
+	VPANDD           256(DX), Z31, Z1
+	VPSLLD           $0x02, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     24(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	VPANDD           320(DX), Z31, Z1
+	VPSLLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           384(DX), Z31, Z1
+	VPSLLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     32(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           448(DX), Z31, Z1
+	VPSLLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     36(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x18, 1024(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x14, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      44(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 40(R10), Z2, Z0
+	VPSRLD           $0x02, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     48(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)
+	VPSRLD           $0x02, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     52(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     56(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*1)
+	VPSRLD           $0x02, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     60(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPANDD           1088(DX), Z28, Z1
+	VPSLLD           $0x04, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      68(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 64(R10), Z2, Z0
+	VPSRLD           $0x02, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     72(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	VPSRLD           $0x02, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     76(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     80(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(CX*1)
+	VPSRLD           $0x02, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     84(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x08, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x04, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      92(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 88(R10), Z2, Z0
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           512(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     96(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(DI)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           576(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     100(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           640(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     104(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           704(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     108(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x10, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x0e, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      116(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 112(R10), Z2, Z0
+	VPSRLD           $0x04, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           768(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     120(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	VPSRLD           $0x04, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           832(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     124(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           896(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     128(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           960(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     132(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x18, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x16, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      140(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 136(R10), Z2, Z0
+	VPSRLD           $0x06, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     144(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)
+	VPSRLD           $0x06, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     148(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     152(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x06, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     156(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPANDD           1152(DX), Z28, Z1
+	VPSLLD           $0x02, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      164(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 160(R10), Z2, Z0
+	VPSRLD           $0x06, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     168(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	VPSRLD           $0x06, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     172(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     176(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x06, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     180(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x08, 1152(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x06, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      188(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 184(R10), Z2, Z0
+	VBROADCASTI64X4  64(BX), Z2
+	VINSERTI64X4     $0x01, 64(SI), Z2, Z2
+	VBROADCASTI64X4  64(DI), Z3
+	VINSERTI64X4     $0x01, 64(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  64(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 64(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  64(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 64(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  64(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 64(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  64(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 64(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  64(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 64(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  64(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 64(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 1344(DX)
+	VMOVUPS          Z7, 1408(DX)
+	VMOVUPS          Z9, 1472(DX)
+	VMOVUPS          Z5, 1536(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 1600(DX)
+	VMOVUPS          Z8, 1664(DX)
+	VMOVUPS          Z1, 1728(DX)
+	VMOVUPS          Z6, 1792(DX)
+	VPANDD           1344(DX), Z31, Z1
+	VPSRLD           $0x02, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     192(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)
+	VPANDD           1408(DX), Z31, Z1
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     196(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           1472(DX), Z31, Z1
+	VPSRLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     200(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(AX*1)
+	VPANDD           1536(DX), Z31, Z1
+	VPSRLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     204(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x14, 1024(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x10, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      212(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 208(R10), Z2, Z0
+	VPANDD           1600(DX), Z31, Z1
+	VPSRLD           $0x02, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     216(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
+	VPANDD           1664(DX), Z31, Z1
+	VPSRLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     220(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           1728(DX), Z31, Z1
+	VPSRLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     224(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(CX*1)
+	VPANDD           1792(DX), Z31, Z1
+	VPSRLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     228(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x1c, 1024(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x18, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      236(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 232(R10), Z2, Z0
+	VPSRLD           $0x02, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     240(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(SI)
+	VPSRLD           $0x02, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     244(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     248(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*1)
+	VPSRLD           $0x02, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     252(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x04, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPANDD           1216(DX), Z27, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      260(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 256(R10), Z2, Z0
+	VPSRLD           $0x02, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     264(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(SI)(AX*2)
+	VPSRLD           $0x02, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     268(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x02, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     272(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(CX*1)
+	VPSRLD           $0x02, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     276(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x0c, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x08, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      284(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 280(R10), Z2, Z0
+	VPSRLD           $0x04, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     288(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)
+	VPSRLD           $0x04, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     292(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     296(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*1)
+	VPSRLD           $0x04, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     300(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x14, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x12, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      308(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 304(R10), Z2, Z0
+	VPSRLD           $0x04, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     312(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)(AX*2)
+	VPSRLD           $0x04, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     316(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     320(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(CX*1)
+	VPSRLD           $0x04, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x04, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     324(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x1c, 1088(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x1a, 1152(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      332(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 328(R10), Z2, Z0
+	VPSRLD           $0x06, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     336(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)
+	VPSRLD           $0x06, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     340(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     344(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(AX*1)
+	VPSRLD           $0x06, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     348(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x04, 1152(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x02, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      356(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 352(R10), Z2, Z0
+	VPSRLD           $0x06, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     360(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
+	VPSRLD           $0x06, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     364(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x06, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     368(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(CX*1)
+	VPSRLD           $0x06, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x05, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     372(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x0c, 1152(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x0a, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1280(DX), Z1, Z1
+	VPADDD.BCST      380(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 376(R10), Z2, Z0
+	LEAQ             384(R10), R10
+	ADDQ             $0x0000006e, BX
+	ADDQ             $0x0000006e, SI
+	ADDQ             $0x0000006e, DI
+	ADDQ             $0x0000006e, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -25969,14 +28618,14 @@ block:
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
 	VPSRLD          $0x10, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x0c, 128(DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VPSRLD          $0x10, 192(DX), Z1
-	VPANDD          Z28, Z1, Z1
+	VPANDD          Z25, Z1, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 256(DX)
@@ -26030,7 +28679,7 @@ block:
 	VMOVUPS         Z8, 640(DX)
 	VMOVUPS         Z1, 704(DX)
 	VMOVUPS         Z6, 768(DX)
-	VPANDD          320(DX), Z27, Z1
+	VPANDD          320(DX), Z31, Z1
 	VBROADCASTI64X4 (BX), Z3
 	VINSERTI64X4    $0x01, (SI), Z3, Z3
 	VBROADCASTI64X4 (DI), Z4
@@ -26080,19 +28729,19 @@ block:
 	VMOVUPS         Z2, 1216(DX)
 	VMOVUPS         Z7, 1280(DX)
 	VPSLLD          $0x02, 832(DX), Z2
-	VPANDD          Z26, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          384(DX), Z27, Z2
+	VPANDD          384(DX), Z31, Z2
 	VPSLLD          $0x02, 896(DX), Z3
-	VPANDD          Z26, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z27, Z3
+	VPANDD          448(DX), Z31, Z3
 	VPSLLD          $0x02, 960(DX), Z4
-	VPANDD          Z26, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z27, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSLLD          $0x02, 1024(DX), Z5
-	VPANDD          Z26, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000001, R12
 	JMP             rows
@@ -26101,29 +28750,29 @@ group1:
 	PREFETCHT1 128(R11)
 	PREFETCHT1 192(R11)
 	VPSRLD     $0x18, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x14, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     576(DX), Z27, Z1
+	VPANDD     576(DX), Z31, Z1
 	VPSLLD     $0x02, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     640(DX), Z27, Z2
+	VPANDD     640(DX), Z31, Z2
 	VPSLLD     $0x02, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     704(DX), Z27, Z3
+	VPANDD     704(DX), Z31, Z3
 	VPSLLD     $0x02, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     768(DX), Z27, Z4
+	VPANDD     768(DX), Z31, Z4
 	VPSLLD     $0x02, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000002, R12
 	JMP        rows
@@ -26131,33 +28780,33 @@ group1:
 group2:
 	PREFETCHT1 256(R11)
 	PREFETCHT1 320(R11)
-	VPANDD     64(DX), Z31, Z0
+	VPANDD     64(DX), Z28, Z0
 	VPSLLD     $0x04, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 320(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSLLD     $0x01, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 384(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x01, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 448(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x01, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 512(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x01, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000003, R12
 	JMP        rows
@@ -26165,33 +28814,33 @@ group2:
 group3:
 	PREFETCHT1 384(R11)
 	VPSRLD     $0x08, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x04, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 576(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSLLD     $0x01, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 640(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x01, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 704(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x01, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 768(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x01, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000004, R12
 	JMP        rows
@@ -26200,29 +28849,29 @@ group4:
 	PREFETCHT1 448(R11)
 	PREFETCHT1 512(R11)
 	VPSRLD     $0x10, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x0e, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 320(DX), Z1
-	VPANDD     Z27, Z1, Z1
-	VPANDD     832(DX), Z26, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     832(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 384(DX), Z2
-	VPANDD     Z27, Z2, Z2
-	VPANDD     896(DX), Z26, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     896(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 448(DX), Z3
-	VPANDD     Z27, Z3, Z3
-	VPANDD     960(DX), Z26, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     960(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 512(DX), Z4
-	VPANDD     Z27, Z4, Z4
-	VPANDD     1024(DX), Z26, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1024(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000005, R12
 	JMP        rows
@@ -26231,29 +28880,29 @@ group5:
 	PREFETCHT1 576(R11)
 	PREFETCHT1 640(R11)
 	VPSRLD     $0x18, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x16, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 576(DX), Z1
-	VPANDD     Z27, Z1, Z1
-	VPANDD     1088(DX), Z26, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     1088(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 640(DX), Z2
-	VPANDD     Z27, Z2, Z2
-	VPANDD     1152(DX), Z26, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     1152(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 704(DX), Z3
-	VPANDD     Z27, Z3, Z3
-	VPANDD     1216(DX), Z26, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     1216(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 768(DX), Z4
-	VPANDD     Z27, Z4, Z4
-	VPANDD     1280(DX), Z26, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1280(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000006, R12
 	JMP        rows
@@ -26261,33 +28910,33 @@ group5:
 group6:
 	PREFETCHT1 704(R11)
 	PREFETCHT1 768(R11)
-	VPANDD     128(DX), Z31, Z0
+	VPANDD     128(DX), Z28, Z0
 	VPSLLD     $0x02, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 320(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x01, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 384(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x01, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 448(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x01, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 512(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x01, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000007, R12
 	JMP        rows
@@ -26295,33 +28944,33 @@ group6:
 group7:
 	PREFETCHT1 832(R11)
 	VPSRLD     $0x08, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x06, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 576(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x01, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 640(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x01, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 704(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x01, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 768(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x01, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000008, R12
 	JMP        rows
@@ -26330,11 +28979,11 @@ group8:
 	PREFETCHT1      896(R11)
 	PREFETCHT1      960(R11)
 	VPSRLD          $0x14, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x10, 128(DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -26386,21 +29035,21 @@ group8:
 	VMOVUPS         Z8, 1664(DX)
 	VMOVUPS         Z1, 1728(DX)
 	VMOVUPS         Z6, 1792(DX)
-	VPANDD          1344(DX), Z27, Z1
+	VPANDD          1344(DX), Z31, Z1
 	VPSRLD          $0x02, 832(DX), Z2
-	VPANDD          Z26, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          1408(DX), Z27, Z2
+	VPANDD          1408(DX), Z31, Z2
 	VPSRLD          $0x02, 896(DX), Z3
-	VPANDD          Z26, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1472(DX), Z27, Z3
+	VPANDD          1472(DX), Z31, Z3
 	VPSRLD          $0x02, 960(DX), Z4
-	VPANDD          Z26, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          1536(DX), Z27, Z4
+	VPANDD          1536(DX), Z31, Z4
 	VPSRLD          $0x02, 1024(DX), Z5
-	VPANDD          Z26, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000009, R12
 	JMP             rows
@@ -26409,29 +29058,29 @@ group9:
 	PREFETCHT1 1024(R11)
 	PREFETCHT1 1088(R11)
 	VPSRLD     $0x1c, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x18, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     1600(DX), Z27, Z1
+	VPANDD     1600(DX), Z31, Z1
 	VPSRLD     $0x02, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     1664(DX), Z27, Z2
+	VPANDD     1664(DX), Z31, Z2
 	VPSRLD     $0x02, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     1728(DX), Z27, Z3
+	VPANDD     1728(DX), Z31, Z3
 	VPSRLD     $0x02, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     1792(DX), Z27, Z4
+	VPANDD     1792(DX), Z31, Z4
 	VPSRLD     $0x02, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000a, R12
 	JMP        rows
@@ -26439,32 +29088,32 @@ group9:
 group10:
 	PREFETCHT1 1152(R11)
 	VPSRLD     $0x04, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
-	VPANDD     192(DX), Z30, Z1
+	VPANDD     Z28, Z0, Z0
+	VPANDD     192(DX), Z27, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 1344(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x03, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 1408(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x03, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 1472(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x03, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 1536(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x03, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000b, R12
 	JMP        rows
@@ -26473,33 +29122,33 @@ group11:
 	PREFETCHT1 1216(R11)
 	PREFETCHT1 1280(R11)
 	VPSRLD     $0x0c, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x08, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 1600(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x03, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 1664(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x03, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 1728(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x03, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 1792(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x03, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000c, R12
 	JMP        rows
@@ -26508,33 +29157,33 @@ group12:
 	PREFETCHT1 1344(R11)
 	PREFETCHT1 1408(R11)
 	VPSRLD     $0x14, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x12, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1344(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x04, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1408(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1472(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1536(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000d, R12
 	JMP        rows
@@ -26543,33 +29192,33 @@ group13:
 	PREFETCHT1 1472(R11)
 	PREFETCHT1 1536(R11)
 	VPSRLD     $0x1c, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x1a, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1600(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x04, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1664(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1728(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1792(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000e, R12
 	JMP        rows
@@ -26577,33 +29226,33 @@ group13:
 group14:
 	PREFETCHT1 1600(R11)
 	VPSRLD     $0x04, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x02, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 1344(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x05, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 1408(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x05, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 1472(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x05, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 1536(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x05, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000f, R12
 	JMP        rows
@@ -26612,33 +29261,33 @@ group15:
 	PREFETCHT1 1664(R11)
 	PREFETCHT1 1728(R11)
 	VPSRLD     $0x0c, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z28, Z0, Z0
 	VPSRLD     $0x0a, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z27, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 1600(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x05, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 1664(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x05, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 1728(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x05, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 1792(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x05, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000010, R12
 
@@ -26693,10 +29342,10 @@ by4:
 	VBROADCASTSS 84(R10), Z9
 	VPMADDUBSW   Z9, Z4, Z9
 	VPADDW       Z9, Z8, Z8
-	VPMADDWD     Z25, Z5, Z5
-	VPMADDWD     Z25, Z6, Z6
-	VPMADDWD     Z25, Z7, Z7
-	VPMADDWD     Z25, Z8, Z8
+	VPMADDWD     Z29, Z5, Z5
+	VPMADDWD     Z29, Z6, Z6
+	VPMADDWD     Z29, Z7, Z7
+	VPMADDWD     Z29, Z8, Z8
 	VPADDD.BCST  20(R10), Z5, Z5
 	VPADDD.BCST  44(R10), Z6, Z6
 	VPADDD.BCST  68(R10), Z7, Z7
@@ -26743,7 +29392,7 @@ by1:
 	VBROADCASTSS 12(R10), Z6
 	VPMADDUBSW   Z6, Z4, Z6
 	VPADDW       Z6, Z5, Z5
-	VPMADDWD     Z25, Z5, Z5
+	VPMADDWD     Z29, Z5, Z5
 	VPADDD.BCST  20(R10), Z5, Z5
 	VCVTDQ2PS    Z5, Z5
 	VMULPS       Z0, Z5, Z5
@@ -26819,13 +29468,13 @@ above14:
 	RET
 
 constants:
-	VMOVUPS table7cd59b78<>+0(SB), Z31
-	VMOVUPS table8ddf3a16<>+0(SB), Z30
-	VMOVUPS tabled7548e47<>+0(SB), Z29
-	VMOVUPS tableb5b57328<>+0(SB), Z28
-	VMOVUPS table9f568c76<>+0(SB), Z27
-	VMOVUPS table395ff3d8<>+0(SB), Z26
-	VMOVUPS table21315b0f<>+0(SB), Z25
+	VMOVUPS table9f568c76<>+0(SB), Z31
+	VMOVUPS table395ff3d8<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS table7cd59b78<>+0(SB), Z28
+	VMOVUPS table8ddf3a16<>+0(SB), Z27
+	VMOVUPS tabled7548e47<>+0(SB), Z26
+	VMOVUPS tableb5b57328<>+0(SB), Z25
 	JMP     start
 
 // func tileWide16Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -27093,11 +29742,10 @@ TEXT ·stripVNNIQ3K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
 	VBROADCASTI64X4  32(BX), Z2
@@ -27202,17 +29850,18 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
+	PREFETCHT0       1024(BX)
 	VPANDD           64(DX), Z31, Z1
 	VPSLLD           $0x02, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (BX)(R11*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSLLD           $0x02, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(AX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPSLLD           $0x02, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -27263,24 +29912,24 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 16(R10), Z2, Z0
-	PREFETCHT1       (SI)(R11*1)
 	VPANDD           256(DX), Z31, Z1
 	VPSLLD           $0x02, 768(DX), Z2
 	VPANDD           Z30, Z2, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    24(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
 	VPANDD           320(DX), Z31, Z1
 	VPSLLD           $0x02, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
 	VPANDD           384(DX), Z31, Z1
 	VPSLLD           $0x02, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    32(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           448(DX), Z31, Z1
 	VPSLLD           $0x02, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -27305,7 +29954,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    48(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)
 	VPSRLD           $0x02, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 576(DX), Z3
@@ -27318,7 +29967,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    56(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPSRLD           $0x02, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 704(DX), Z3
@@ -27343,7 +29992,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    72(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
 	VPSRLD           $0x02, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 832(DX), Z3
@@ -27356,7 +30005,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    80(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPSRLD           $0x02, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 960(DX), Z3
@@ -27381,17 +30030,18 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    96(R10), Z1, Z2
+	PREFETCHT0       1024(DI)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           576(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    100(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           640(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    104(R10), Z1, Z2
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           704(DX), Z30, Z3
@@ -27409,24 +30059,24 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 112(R10), Z2, Z0
-	PREFETCHT1       128(BX)(R11*1)
 	VPSRLD           $0x04, 256(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           768(DX), Z30, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    120(R10), Z1, Z2
+	PREFETCHT0       1024(DI)(AX*2)
 	VPSRLD           $0x04, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           832(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    124(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
 	VPSRLD           $0x04, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           896(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    128(R10), Z1, Z2
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           960(DX), Z30, Z3
@@ -27451,7 +30101,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    144(R10), Z1, Z2
-	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT0       1024(R8)
 	VPSRLD           $0x06, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 576(DX), Z3
@@ -27464,7 +30114,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    152(R10), Z1, Z2
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x06, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 704(DX), Z3
@@ -27489,7 +30139,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    168(R10), Z1, Z2
-	PREFETCHT1       192(BX)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
 	VPSRLD           $0x06, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 832(DX), Z3
@@ -27502,7 +30152,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    176(R10), Z1, Z2
-	PREFETCHT1       192(SI)(R11*1)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x06, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 960(DX), Z3
@@ -27575,17 +30225,18 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    192(R10), Z1, Z2
+	PREFETCHT0       1088(BX)
 	VPANDD           1408(DX), Z31, Z1
 	VPSRLD           $0x02, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    196(R10), Z1, Z2
-	PREFETCHT1       192(DI)(R11*1)
 	VPANDD           1472(DX), Z31, Z1
 	VPSRLD           $0x02, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    200(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(AX*1)
 	VPANDD           1536(DX), Z31, Z1
 	VPSRLD           $0x02, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -27603,24 +30254,24 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 208(R10), Z2, Z0
-	PREFETCHT1       192(R8)(R11*1)
 	VPANDD           1600(DX), Z31, Z1
 	VPSRLD           $0x02, 768(DX), Z2
 	VPANDD           Z30, Z2, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    216(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
 	VPANDD           1664(DX), Z31, Z1
 	VPSRLD           $0x02, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    220(R10), Z1, Z2
-	PREFETCHT1       256(BX)(R11*1)
 	VPANDD           1728(DX), Z31, Z1
 	VPSRLD           $0x02, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    224(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(CX*1)
 	VPANDD           1792(DX), Z31, Z1
 	VPSRLD           $0x02, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -27645,7 +30296,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    240(R10), Z1, Z2
-	PREFETCHT1       256(SI)(R11*1)
+	PREFETCHT0       1088(SI)
 	VPSRLD           $0x02, 1408(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 576(DX), Z3
@@ -27658,7 +30309,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    248(R10), Z1, Z2
-	PREFETCHT1       256(DI)(R11*1)
+	PREFETCHT0       1088(SI)(AX*1)
 	VPSRLD           $0x02, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 704(DX), Z3
@@ -27683,7 +30334,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    264(R10), Z1, Z2
-	PREFETCHT1       256(R8)(R11*1)
+	PREFETCHT0       1088(SI)(AX*2)
 	VPSRLD           $0x02, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 832(DX), Z3
@@ -27696,7 +30347,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    272(R10), Z1, Z2
-	PREFETCHT1       320(BX)(R11*1)
+	PREFETCHT0       1088(SI)(CX*1)
 	VPSRLD           $0x02, 1792(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 960(DX), Z3
@@ -27722,19 +30373,20 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    288(R10), Z1, Z2
+	PREFETCHT0       1088(DI)
 	VPSRLD           $0x04, 1408(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    292(R10), Z1, Z2
-	PREFETCHT1       320(SI)(R11*1)
 	VPSRLD           $0x04, 1472(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    296(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(AX*1)
 	VPSRLD           $0x04, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 704(DX), Z3
@@ -27753,7 +30405,6 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 304(R10), Z2, Z0
-	PREFETCHT1       320(DI)(R11*1)
 	VPSRLD           $0x04, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 768(DX), Z2
@@ -27761,19 +30412,20 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    312(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(AX*2)
 	VPSRLD           $0x04, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    316(R10), Z1, Z2
-	PREFETCHT1       320(R8)(R11*1)
 	VPSRLD           $0x04, 1728(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    320(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(CX*1)
 	VPSRLD           $0x04, 1792(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x04, 960(DX), Z3
@@ -27799,7 +30451,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    336(R10), Z1, Z2
-	PREFETCHT1       384(BX)(R11*1)
+	PREFETCHT0       1088(R8)
 	VPSRLD           $0x06, 1408(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x05, 576(DX), Z3
@@ -27812,7 +30464,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    344(R10), Z1, Z2
-	PREFETCHT1       384(SI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*1)
 	VPSRLD           $0x06, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x05, 704(DX), Z3
@@ -27838,7 +30490,7 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    360(R10), Z1, Z2
-	PREFETCHT1       384(DI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*2)
 	VPSRLD           $0x06, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x05, 832(DX), Z3
@@ -27851,7 +30503,7 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    368(R10), Z1, Z2
-	PREFETCHT1       384(R8)(R11*1)
+	PREFETCHT0       1088(R8)(CX*1)
 	VPSRLD           $0x06, 1792(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x05, 960(DX), Z3
@@ -27871,14 +30523,14 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 376(R10), Z2, Z0
 	LEAQ             384(R10), R10
-	ADDQ             $0x0000014a, R11
 	ADDQ             $0x0000006e, BX
 	ADDQ             $0x0000006e, SI
 	ADDQ             $0x0000006e, DI
 	ADDQ             $0x0000006e, R8
 	SUBQ             $0x00000100, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -28942,11 +31594,10 @@ TEXT ·stripAVXVNNIQ3K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
 	VBROADCASTI128 32(BX), Y1
@@ -29054,6 +31705,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)
 	VMOVUPS        96(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VMOVUPS        352(DX), Y3
@@ -29105,7 +31757,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   16(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     (BX)(R9*1)
 	VMOVUPS        128(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VMOVUPS        384(DX), Y2
@@ -29131,6 +31782,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   32(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        224(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -29165,7 +31817,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   48(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29184,6 +31835,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   56(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29218,7 +31870,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   72(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
 	VMOVUPS        160(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29237,6 +31888,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   80(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29279,7 +31931,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   100(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29288,6 +31939,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   104(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29329,7 +31981,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   124(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        192(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29338,6 +31989,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   128(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29390,7 +32042,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   152(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29443,7 +32095,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   176(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(BX)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29534,6 +32186,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   200(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)
 	VMOVUPS        768(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VMOVUPS        352(DX), Y3
@@ -29558,7 +32211,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   208(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        800(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VMOVUPS        384(DX), Y2
@@ -29584,6 +32236,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   224(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        896(DX), Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -29618,7 +32271,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   240(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(BX)(R9*1)
 	VMOVUPS        704(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29637,6 +32289,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   248(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        768(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29671,7 +32324,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   264(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        832(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29690,6 +32342,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   272(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        896(DX), Y1
 	VPSRLD         $0x02, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29734,7 +32387,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   292(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(BX)(R9*1)
 	VMOVUPS        736(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29744,6 +32396,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   296(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)
 	VMOVUPS        768(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29788,7 +32441,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   316(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(SI)(R9*1)
 	VMOVUPS        864(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29798,6 +32450,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   320(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        896(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29851,7 +32504,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   344(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        768(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29905,7 +32558,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   368(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        896(DX), Y1
 	VPSRLD         $0x06, Y1, Y1
 	VPAND          table9f568c76<>+0(SB), Y1, Y1
@@ -29932,12 +32585,12 @@ single:
 	VBROADCASTSS   376(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           384(R8), R8
-	ADDQ           $0x0000014a, R9
 	ADDQ           $0x0000006e, BX
 	ADDQ           $0x0000006e, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -31727,8 +34380,7 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
@@ -31744,7 +34396,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 32(BX), Y9
 	VINSERTI128    $0x01, 32(SI), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -31754,6 +34406,7 @@ single:
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y6, Y9, Y9
 	VPADDW         Y9, Y7, Y7
+	PREFETCHT0     1024(BX)(AX*1)
 	VBROADCASTI128 16(BX)(AX*1), Y9
 	VINSERTI128    $0x01, 16(SI)(AX*1), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -31761,7 +34414,7 @@ single:
 	VPSRLD         $0x04, Y9, Y9
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y5, Y9, Y9
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*2)
 	VBROADCASTI128 32(BX)(AX*1), Y11
 	VINSERTI128    $0x01, 32(SI)(AX*1), Y11, Y11
 	VPAND          Y11, Y2, Y12
@@ -31784,7 +34437,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VBROADCASTI128 32(BX)(AX*2), Y10
 	VINSERTI128    $0x01, 32(SI)(AX*2), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -31794,6 +34447,7 @@ single:
 	VPAND          Y2, Y10, Y10
 	VPMADDUBSW     Y6, Y10, Y10
 	VPADDW         Y10, Y7, Y7
+	PREFETCHT0     1024(SI)
 	VBROADCASTI128 16(BX)(CX*1), Y10
 	VINSERTI128    $0x01, 16(SI)(CX*1), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -31801,7 +34455,7 @@ single:
 	VPSRLD         $0x04, Y10, Y3
 	VPAND          Y2, Y3, Y3
 	VPMADDUBSW     Y5, Y3, Y3
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VBROADCASTI128 32(BX)(CX*1), Y5
 	VINSERTI128    $0x01, 32(SI)(CX*1), Y5, Y5
 	VPAND          Y5, Y2, Y10
@@ -31896,7 +34550,6 @@ single:
 	VBROADCASTI128 96(R8), Y4
 	VBROADCASTI128 120(R8), Y5
 	VBROADCASTI128 136(R8), Y6
-	PREFETCHT1     128(BX)(R9*1)
 	VBROADCASTI128 48(BX), Y7
 	VINSERTI128    $0x01, 48(SI), Y7, Y7
 	VPAND          Y7, Y2, Y8
@@ -31904,6 +34557,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
+	PREFETCHT0     1024(SI)(AX*2)
 	VBROADCASTI128 64(BX), Y9
 	VINSERTI128    $0x01, 64(SI), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -31913,7 +34567,7 @@ single:
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y6, Y9, Y9
 	VPADDW         Y9, Y7, Y7
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VBROADCASTI128 48(BX)(AX*1), Y9
 	VINSERTI128    $0x01, 48(SI)(AX*1), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -31921,6 +34575,7 @@ single:
 	VPSRLD         $0x04, Y9, Y9
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y5, Y9, Y9
+	PREFETCHT0     1088(BX)
 	VBROADCASTI128 64(BX)(AX*1), Y11
 	VINSERTI128    $0x01, 64(SI)(AX*1), Y11, Y11
 	VPAND          Y11, Y2, Y12
@@ -31936,7 +34591,6 @@ single:
 	VPUNPCKLDQ     Y9, Y7, Y8
 	VPUNPCKHDQ     Y9, Y7, Y7
 	VPADDW         Y7, Y8, Y8
-	PREFETCHT1     192(BX)(R9*1)
 	VBROADCASTI128 48(BX)(AX*2), Y7
 	VINSERTI128    $0x01, 48(SI)(AX*2), Y7, Y7
 	VPAND          Y7, Y2, Y9
@@ -31944,6 +34598,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
+	PREFETCHT0     1088(BX)(AX*1)
 	VBROADCASTI128 64(BX)(AX*2), Y10
 	VINSERTI128    $0x01, 64(SI)(AX*2), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -31953,7 +34608,7 @@ single:
 	VPAND          Y2, Y10, Y10
 	VPMADDUBSW     Y6, Y10, Y10
 	VPADDW         Y10, Y7, Y7
-	PREFETCHT1     192(SI)(R9*1)
+	PREFETCHT0     1088(BX)(AX*2)
 	VBROADCASTI128 48(BX)(CX*1), Y10
 	VINSERTI128    $0x01, 48(SI)(CX*1), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -31961,7 +34616,7 @@ single:
 	VPSRLD         $0x04, Y10, Y3
 	VPAND          Y2, Y3, Y3
 	VPMADDUBSW     Y5, Y3, Y3
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VBROADCASTI128 64(BX)(CX*1), Y5
 	VINSERTI128    $0x01, 64(SI)(CX*1), Y5, Y5
 	VPAND          Y5, Y2, Y10
@@ -32024,7 +34679,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
-	PREFETCHT1     256(SI)(R9*1)
+	PREFETCHT0     1088(SI)
 	VBROADCASTI128 96(BX), Y9
 	VINSERTI128    $0x01, 96(SI), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -32034,6 +34689,7 @@ single:
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y6, Y9, Y9
 	VPADDW         Y9, Y7, Y7
+	PREFETCHT0     1088(SI)(AX*1)
 	VBROADCASTI128 80(BX)(AX*1), Y9
 	VINSERTI128    $0x01, 80(SI)(AX*1), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -32041,7 +34697,7 @@ single:
 	VPSRLD         $0x04, Y9, Y9
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y5, Y9, Y9
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VBROADCASTI128 96(BX)(AX*1), Y11
 	VINSERTI128    $0x01, 96(SI)(AX*1), Y11, Y11
 	VPAND          Y11, Y2, Y12
@@ -32064,7 +34720,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VBROADCASTI128 96(BX)(AX*2), Y10
 	VINSERTI128    $0x01, 96(SI)(AX*2), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -32074,6 +34730,7 @@ single:
 	VPAND          Y2, Y10, Y10
 	VPMADDUBSW     Y6, Y10, Y10
 	VPADDW         Y10, Y7, Y7
+	PREFETCHT0     1152(BX)
 	VBROADCASTI128 80(BX)(CX*1), Y10
 	VINSERTI128    $0x01, 80(SI)(CX*1), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -32081,7 +34738,7 @@ single:
 	VPSRLD         $0x04, Y10, Y3
 	VPAND          Y2, Y3, Y3
 	VPMADDUBSW     Y5, Y3, Y3
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1152(BX)(AX*1)
 	VBROADCASTI128 96(BX)(CX*1), Y5
 	VINSERTI128    $0x01, 96(SI)(CX*1), Y5, Y5
 	VPAND          Y5, Y2, Y10
@@ -32151,7 +34808,6 @@ single:
 	VBROADCASTI128 256(R8), Y4
 	VBROADCASTI128 280(R8), Y5
 	VBROADCASTI128 296(R8), Y6
-	PREFETCHT1     384(SI)(R9*1)
 	VBROADCASTI128 112(BX), Y7
 	VINSERTI128    $0x01, 112(SI), Y7, Y7
 	VPAND          Y7, Y2, Y8
@@ -32159,6 +34815,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
+	PREFETCHT0     1152(BX)(AX*2)
 	VBROADCASTI128 128(BX), Y9
 	VINSERTI128    $0x01, 128(SI), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -32168,7 +34825,7 @@ single:
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y6, Y9, Y9
 	VPADDW         Y9, Y7, Y7
-	PREFETCHT1     448(BX)(R9*1)
+	PREFETCHT0     1152(BX)(CX*1)
 	VBROADCASTI128 112(BX)(AX*1), Y9
 	VINSERTI128    $0x01, 112(SI)(AX*1), Y9, Y9
 	VPAND          Y9, Y2, Y10
@@ -32176,6 +34833,7 @@ single:
 	VPSRLD         $0x04, Y9, Y9
 	VPAND          Y2, Y9, Y9
 	VPMADDUBSW     Y5, Y9, Y9
+	PREFETCHT0     1152(SI)
 	VBROADCASTI128 128(BX)(AX*1), Y11
 	VINSERTI128    $0x01, 128(SI)(AX*1), Y11, Y11
 	VPAND          Y11, Y2, Y12
@@ -32191,7 +34849,6 @@ single:
 	VPUNPCKLDQ     Y9, Y7, Y8
 	VPUNPCKHDQ     Y9, Y7, Y7
 	VPADDW         Y7, Y8, Y8
-	PREFETCHT1     448(SI)(R9*1)
 	VBROADCASTI128 112(BX)(AX*2), Y7
 	VINSERTI128    $0x01, 112(SI)(AX*2), Y7, Y7
 	VPAND          Y7, Y2, Y9
@@ -32199,6 +34856,7 @@ single:
 	VPSRLD         $0x04, Y7, Y7
 	VPAND          Y2, Y7, Y7
 	VPMADDUBSW     Y5, Y7, Y7
+	PREFETCHT0     1152(SI)(AX*1)
 	VBROADCASTI128 128(BX)(AX*2), Y10
 	VINSERTI128    $0x01, 128(SI)(AX*2), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -32208,7 +34866,7 @@ single:
 	VPAND          Y2, Y10, Y10
 	VPMADDUBSW     Y6, Y10, Y10
 	VPADDW         Y10, Y7, Y7
-	PREFETCHT1     512(BX)(R9*1)
+	PREFETCHT0     1152(SI)(AX*2)
 	VBROADCASTI128 112(BX)(CX*1), Y10
 	VINSERTI128    $0x01, 112(SI)(CX*1), Y10, Y10
 	VPAND          Y10, Y2, Y12
@@ -32216,7 +34874,7 @@ single:
 	VPSRLD         $0x04, Y10, Y3
 	VPAND          Y2, Y3, Y3
 	VPMADDUBSW     Y5, Y3, Y3
-	PREFETCHT1     512(SI)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VBROADCASTI128 128(BX)(CX*1), Y5
 	VINSERTI128    $0x01, 128(SI)(CX*1), Y5, Y5
 	VPAND          Y5, Y2, Y10
@@ -32269,12 +34927,12 @@ single:
 	VBROADCASTSS   312(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           320(R8), R8
-	ADDQ           $0x000001b0, R9
 	ADDQ           $0x00000090, BX
 	ADDQ           $0x00000090, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -32997,7 +35655,7 @@ DATA table188479da<>+56(SB)/8, $0x3030303030303030
 GLOBL table188479da<>(SB), RODATA|NOPTR, $64
 
 // func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ4K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -33012,6 +35670,701 @@ TEXT ·stripWideQ4K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	VBROADCASTI64X4  16(BX), Z2
+	VINSERTI64X4     $0x01, 16(SI), Z2, Z2
+	VBROADCASTI64X4  16(DI), Z3
+	VINSERTI64X4     $0x01, 16(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  16(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 16(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  16(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 16(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  16(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 16(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  16(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 16(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  16(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 16(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  16(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 16(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, (DX)
+	VMOVUPS          Z7, 64(DX)
+	VMOVUPS          Z9, 128(DX)
+	VMOVUPS          Z5, 192(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 256(DX)
+	VMOVUPS          Z8, 320(DX)
+	VMOVUPS          Z1, 384(DX)
+	VMOVUPS          Z6, 448(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)
+	VPANDD           64(DX), Z31, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	VPANDD           192(DX), Z31, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           256(DX), Z31, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           320(DX), Z31, Z1
+	VBROADCASTSS     20(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	VPANDD           384(DX), Z31, Z1
+	VBROADCASTSS     24(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           448(DX), Z31, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 512(DX)
+	VMOVUPS          Z5, 576(DX)
+	VMOVUPS          Z6, 640(DX)
+	VMOVUPS          Z4, 704(DX)
+	VPANDD           576(DX), Z29, Z1
+	VMOVUPS          Z1, 768(DX)
+	VMOVUPS          768(DX), Z1
+	VPSHUFB          Z28, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VPANDD           512(DX), Z27, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 832(DX)
+	VMULPS           832(DX), Z1, Z1
+	VPANDD           640(DX), Z29, Z3
+	VMOVUPS          Z3, 896(DX)
+	VMOVUPS          896(DX), Z3
+	VPSHUFB          Z28, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VPSRLD           $0x10, 512(DX), Z4
+	VPANDD           Z27, Z4, Z4
+	VPMOVDW          Z4, Y4
+	VCVTPH2PS        Y4, Z4
+	VMOVUPS          Z4, 960(DX)
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 36(R10), Z3, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     40(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     44(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(CX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     48(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     52(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     56(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     60(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	VPSRLD           $0x04, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     64(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     68(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VMOVUPS          768(DX), Z1
+	VPSHUFB          Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VMOVUPS          896(DX), Z3
+	VPSHUFB          Z26, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 76(R10), Z3, Z2
+	VFMADD231PS.BCST 72(R10), Z2, Z0
+	VBROADCASTI64X4  48(BX), Z2
+	VINSERTI64X4     $0x01, 48(SI), Z2, Z2
+	VBROADCASTI64X4  48(DI), Z3
+	VINSERTI64X4     $0x01, 48(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  48(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 48(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  48(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 48(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  48(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 48(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  48(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 48(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  48(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 48(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  48(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 48(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 1024(DX)
+	VMOVUPS          Z7, 1088(DX)
+	VMOVUPS          Z9, 1152(DX)
+	VMOVUPS          Z5, 1216(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 1280(DX)
+	VMOVUPS          Z8, 1344(DX)
+	VMOVUPS          Z1, 1408(DX)
+	VMOVUPS          Z6, 1472(DX)
+	VPANDD           1024(DX), Z31, Z1
+	VBROADCASTSS     80(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)
+	VPANDD           1088(DX), Z31, Z1
+	VBROADCASTSS     84(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*1)
+	VPANDD           1152(DX), Z31, Z1
+	VBROADCASTSS     88(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	VPANDD           1216(DX), Z31, Z1
+	VBROADCASTSS     92(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           1280(DX), Z31, Z1
+	VBROADCASTSS     96(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(CX*1)
+	VPANDD           1344(DX), Z31, Z1
+	VBROADCASTSS     100(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)
+	VPANDD           1408(DX), Z31, Z1
+	VBROADCASTSS     104(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(AX*1)
+	VPANDD           1472(DX), Z31, Z1
+	VBROADCASTSS     108(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VMOVUPS          768(DX), Z1
+	VPSHUFB          Z25, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VMOVUPS          896(DX), Z3
+	VPSHUFB          Z25, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 116(R10), Z3, Z2
+	VFMADD231PS.BCST 112(R10), Z2, Z0
+	VPSRLD           $0x04, 1024(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     120(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
+	VPSRLD           $0x04, 1088(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     124(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(CX*1)
+	VPSRLD           $0x04, 1152(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     128(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)
+	VPSRLD           $0x04, 1216(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     132(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 1280(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     136(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*1)
+	VPSRLD           $0x04, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     140(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*2)
+	VPSRLD           $0x04, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     144(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(CX*1)
+	VPSRLD           $0x04, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     148(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VMOVUPS          768(DX), Z1
+	VPSHUFB          Z24, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VMOVUPS          896(DX), Z3
+	VPSHUFB          Z24, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 156(R10), Z3, Z2
+	VFMADD231PS.BCST 152(R10), Z2, Z0
+	VBROADCASTI64X4  80(BX), Z2
+	VINSERTI64X4     $0x01, 80(SI), Z2, Z2
+	VBROADCASTI64X4  80(DI), Z3
+	VINSERTI64X4     $0x01, 80(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  80(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 80(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  80(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 80(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  80(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 80(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  80(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 80(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  80(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 80(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  80(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 80(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 1536(DX)
+	VMOVUPS          Z7, 1600(DX)
+	VMOVUPS          Z9, 1664(DX)
+	VMOVUPS          Z5, 1728(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 1792(DX)
+	VMOVUPS          Z8, 1856(DX)
+	VMOVUPS          Z1, 1920(DX)
+	VMOVUPS          Z6, 1984(DX)
+	VPANDD           1536(DX), Z31, Z1
+	VBROADCASTSS     160(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)
+	VPANDD           1600(DX), Z31, Z1
+	VBROADCASTSS     164(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*1)
+	VPANDD           1664(DX), Z31, Z1
+	VBROADCASTSS     168(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*2)
+	VPANDD           1728(DX), Z31, Z1
+	VBROADCASTSS     172(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           1792(DX), Z31, Z1
+	VBROADCASTSS     176(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(CX*1)
+	VPANDD           1856(DX), Z31, Z1
+	VBROADCASTSS     180(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)
+	VPANDD           1920(DX), Z31, Z1
+	VBROADCASTSS     184(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(AX*1)
+	VPANDD           1984(DX), Z31, Z1
+	VBROADCASTSS     188(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VPANDD           704(DX), Z31, Z1
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z23, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VMOVUPS          Z1, 2048(DX)
+	VMOVUPS          2048(DX), Z1
+	VPSHUFB          Z28, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VPSRLD           $0x04, 704(DX), Z3
+	VPANDD           Z31, Z3, Z3
+	VPSRLD           $0x02, 640(DX), Z4
+	VPANDD           Z23, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VMOVUPS          Z3, 2112(DX)
+	VMOVUPS          2112(DX), Z3
+	VPSHUFB          Z28, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 196(R10), Z3, Z2
+	VFMADD231PS.BCST 192(R10), Z2, Z0
+	VPSRLD           $0x04, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     200(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
+	VPSRLD           $0x04, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     204(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(CX*1)
+	VPSRLD           $0x04, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     208(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)
+	VPSRLD           $0x04, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     212(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     216(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)(AX*1)
+	VPSRLD           $0x04, 1856(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     220(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)(AX*2)
+	VPSRLD           $0x04, 1920(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     224(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)(CX*1)
+	VPSRLD           $0x04, 1984(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     228(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VMOVUPS          2048(DX), Z1
+	VPSHUFB          Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VMOVUPS          2112(DX), Z3
+	VPSHUFB          Z26, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 236(R10), Z3, Z2
+	VFMADD231PS.BCST 232(R10), Z2, Z0
+	VBROADCASTI64X4  112(BX), Z2
+	VINSERTI64X4     $0x01, 112(SI), Z2, Z2
+	VBROADCASTI64X4  112(DI), Z3
+	VINSERTI64X4     $0x01, 112(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  112(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 112(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  112(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 112(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  112(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 112(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  112(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 112(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  112(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 112(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  112(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 112(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 2176(DX)
+	VMOVUPS          Z7, 2240(DX)
+	VMOVUPS          Z9, 2304(DX)
+	VMOVUPS          Z5, 2368(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 2432(DX)
+	VMOVUPS          Z8, 2496(DX)
+	VMOVUPS          Z1, 2560(DX)
+	VMOVUPS          Z6, 2624(DX)
+	VPANDD           2176(DX), Z31, Z1
+	VBROADCASTSS     240(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(SI)
+	VPANDD           2240(DX), Z31, Z1
+	VBROADCASTSS     244(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*1)
+	VPANDD           2304(DX), Z31, Z1
+	VBROADCASTSS     248(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*2)
+	VPANDD           2368(DX), Z31, Z1
+	VBROADCASTSS     252(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPANDD           2432(DX), Z31, Z1
+	VBROADCASTSS     256(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(CX*1)
+	VPANDD           2496(DX), Z31, Z1
+	VBROADCASTSS     260(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)
+	VPANDD           2560(DX), Z31, Z1
+	VBROADCASTSS     264(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)(AX*1)
+	VPANDD           2624(DX), Z31, Z1
+	VBROADCASTSS     268(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VMOVUPS          2048(DX), Z1
+	VPSHUFB          Z25, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VMOVUPS          2112(DX), Z3
+	VPSHUFB          Z25, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 276(R10), Z3, Z2
+	VFMADD231PS.BCST 272(R10), Z2, Z0
+	VPSRLD           $0x04, 2176(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     280(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(DI)(AX*2)
+	VPSRLD           $0x04, 2240(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     284(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)(CX*1)
+	VPSRLD           $0x04, 2304(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     288(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)
+	VPSRLD           $0x04, 2368(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     292(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPSRLD           $0x04, 2432(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     296(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)(AX*1)
+	VPSRLD           $0x04, 2496(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     300(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)(AX*2)
+	VPSRLD           $0x04, 2560(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     304(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)(CX*1)
+	VPSRLD           $0x04, 2624(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VBROADCASTSS     308(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z30, Z2, Z2
+	VMOVUPS          2048(DX), Z1
+	VPSHUFB          Z24, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           832(DX), Z1, Z1
+	VMOVUPS          2112(DX), Z3
+	VPSHUFB          Z24, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           960(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 316(R10), Z3, Z2
+	VFMADD231PS.BCST 312(R10), Z2, Z0
+	LEAQ             320(R10), R10
+	ADDQ             $0x00000090, BX
+	ADDQ             $0x00000090, SI
+	ADDQ             $0x00000090, DI
+	ADDQ             $0x00000090, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -33048,23 +36401,23 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          64(DX), Z31, Z0
+	VPANDD          64(DX), Z29, Z0
 	VMOVUPS         Z0, 256(DX)
 	VMOVUPS         256(DX), Z0
-	VPSHUFB         Z30, Z0, Z0
+	VPSHUFB         Z28, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
-	VPANDD          (DX), Z29, Z1
+	VPANDD          (DX), Z27, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 320(DX)
 	VMULPS          320(DX), Z0, Z0
-	VPANDD          128(DX), Z31, Z1
+	VPANDD          128(DX), Z29, Z1
 	VMOVUPS         Z1, 384(DX)
 	VMOVUPS         384(DX), Z1
-	VPSHUFB         Z30, Z1, Z1
+	VPSHUFB         Z28, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VPSRLD          $0x10, (DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z27, Z2, Z2
 	VPMOVDW         Z2, Y2
 	VCVTPH2PS       Y2, Z2
 	VMOVUPS         Z2, 448(DX)
@@ -33119,14 +36472,14 @@ block:
 	VMOVUPS         Z9, 832(DX)
 	VMOVUPS         Z2, 896(DX)
 	VMOVUPS         Z7, 960(DX)
-	VPANDD          512(DX), Z28, Z2
-	VPANDD          576(DX), Z28, Z3
-	VPANDD          640(DX), Z28, Z4
-	VPANDD          704(DX), Z28, Z5
-	VPANDD          768(DX), Z28, Z6
-	VPANDD          832(DX), Z28, Z7
-	VPANDD          896(DX), Z28, Z8
-	VPANDD          960(DX), Z28, Z9
+	VPANDD          512(DX), Z31, Z2
+	VPANDD          576(DX), Z31, Z3
+	VPANDD          640(DX), Z31, Z4
+	VPANDD          704(DX), Z31, Z5
+	VPANDD          768(DX), Z31, Z6
+	VPANDD          832(DX), Z31, Z7
+	VPANDD          896(DX), Z31, Z8
+	VPANDD          960(DX), Z31, Z9
 	MOVL            $0x00000001, R12
 	JMP             rows
 
@@ -33136,31 +36489,31 @@ group1:
 	PREFETCHT1 448(R11)
 	PREFETCHT1 512(R11)
 	VMOVUPS    256(DX), Z0
-	VPSHUFB    Z27, Z0, Z0
+	VPSHUFB    Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    384(DX), Z1
-	VPSHUFB    Z27, Z1, Z1
+	VPSHUFB    Z26, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 512(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 576(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 640(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 704(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 768(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 832(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 896(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 960(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000002, R12
 	JMP        rows
 
@@ -33171,11 +36524,11 @@ group2:
 	PREFETCHT1      768(R11)
 	PREFETCHT1      832(R11)
 	VMOVUPS         256(DX), Z0
-	VPSHUFB         Z26, Z0, Z0
+	VPSHUFB         Z25, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          320(DX), Z0, Z0
 	VMOVUPS         384(DX), Z1
-	VPSHUFB         Z26, Z1, Z1
+	VPSHUFB         Z25, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          448(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -33228,14 +36581,14 @@ group2:
 	VMOVUPS         Z9, 1344(DX)
 	VMOVUPS         Z2, 1408(DX)
 	VMOVUPS         Z7, 1472(DX)
-	VPANDD          1024(DX), Z28, Z2
-	VPANDD          1088(DX), Z28, Z3
-	VPANDD          1152(DX), Z28, Z4
-	VPANDD          1216(DX), Z28, Z5
-	VPANDD          1280(DX), Z28, Z6
-	VPANDD          1344(DX), Z28, Z7
-	VPANDD          1408(DX), Z28, Z8
-	VPANDD          1472(DX), Z28, Z9
+	VPANDD          1024(DX), Z31, Z2
+	VPANDD          1088(DX), Z31, Z3
+	VPANDD          1152(DX), Z31, Z4
+	VPANDD          1216(DX), Z31, Z5
+	VPANDD          1280(DX), Z31, Z6
+	VPANDD          1344(DX), Z31, Z7
+	VPANDD          1408(DX), Z31, Z8
+	VPANDD          1472(DX), Z31, Z9
 	MOVL            $0x00000003, R12
 	JMP             rows
 
@@ -33245,31 +36598,31 @@ group3:
 	PREFETCHT1 1024(R11)
 	PREFETCHT1 1088(R11)
 	VMOVUPS    256(DX), Z0
-	VPSHUFB    Z25, Z0, Z0
+	VPSHUFB    Z24, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    384(DX), Z1
-	VPSHUFB    Z25, Z1, Z1
+	VPSHUFB    Z24, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1024(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1088(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1152(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1216(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 1280(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 1344(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 1408(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 1472(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000004, R12
 	JMP        rows
 
@@ -33279,23 +36632,23 @@ group4:
 	PREFETCHT1      1280(R11)
 	PREFETCHT1      1344(R11)
 	PREFETCHT1      1408(R11)
-	VPANDD          192(DX), Z28, Z0
+	VPANDD          192(DX), Z31, Z0
 	VPSRLD          $0x02, 64(DX), Z1
-	VPANDD          Z24, Z1, Z1
+	VPANDD          Z23, Z1, Z1
 	VPORD           Z1, Z0, Z0
 	VMOVUPS         Z0, 1536(DX)
 	VMOVUPS         1536(DX), Z0
-	VPSHUFB         Z30, Z0, Z0
+	VPSHUFB         Z28, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          320(DX), Z0, Z0
 	VPSRLD          $0x04, 192(DX), Z1
-	VPANDD          Z28, Z1, Z1
+	VPANDD          Z31, Z1, Z1
 	VPSRLD          $0x02, 128(DX), Z2
-	VPANDD          Z24, Z2, Z2
+	VPANDD          Z23, Z2, Z2
 	VPORD           Z2, Z1, Z1
 	VMOVUPS         Z1, 1600(DX)
 	VMOVUPS         1600(DX), Z1
-	VPSHUFB         Z30, Z1, Z1
+	VPSHUFB         Z28, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          448(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -33348,14 +36701,14 @@ group4:
 	VMOVUPS         Z9, 1984(DX)
 	VMOVUPS         Z2, 2048(DX)
 	VMOVUPS         Z7, 2112(DX)
-	VPANDD          1664(DX), Z28, Z2
-	VPANDD          1728(DX), Z28, Z3
-	VPANDD          1792(DX), Z28, Z4
-	VPANDD          1856(DX), Z28, Z5
-	VPANDD          1920(DX), Z28, Z6
-	VPANDD          1984(DX), Z28, Z7
-	VPANDD          2048(DX), Z28, Z8
-	VPANDD          2112(DX), Z28, Z9
+	VPANDD          1664(DX), Z31, Z2
+	VPANDD          1728(DX), Z31, Z3
+	VPANDD          1792(DX), Z31, Z4
+	VPANDD          1856(DX), Z31, Z5
+	VPANDD          1920(DX), Z31, Z6
+	VPANDD          1984(DX), Z31, Z7
+	VPANDD          2048(DX), Z31, Z8
+	VPANDD          2112(DX), Z31, Z9
 	MOVL            $0x00000005, R12
 	JMP             rows
 
@@ -33365,31 +36718,31 @@ group5:
 	PREFETCHT1 1600(R11)
 	PREFETCHT1 1664(R11)
 	VMOVUPS    1536(DX), Z0
-	VPSHUFB    Z27, Z0, Z0
+	VPSHUFB    Z26, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    1600(DX), Z1
-	VPSHUFB    Z27, Z1, Z1
+	VPSHUFB    Z26, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1664(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1728(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1792(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1856(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 1920(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 1984(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 2048(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 2112(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000006, R12
 	JMP        rows
 
@@ -33400,11 +36753,11 @@ group6:
 	PREFETCHT1      1920(R11)
 	PREFETCHT1      1984(R11)
 	VMOVUPS         1536(DX), Z0
-	VPSHUFB         Z26, Z0, Z0
+	VPSHUFB         Z25, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          320(DX), Z0, Z0
 	VMOVUPS         1600(DX), Z1
-	VPSHUFB         Z26, Z1, Z1
+	VPSHUFB         Z25, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          448(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -33457,14 +36810,14 @@ group6:
 	VMOVUPS         Z9, 2496(DX)
 	VMOVUPS         Z2, 2560(DX)
 	VMOVUPS         Z7, 2624(DX)
-	VPANDD          2176(DX), Z28, Z2
-	VPANDD          2240(DX), Z28, Z3
-	VPANDD          2304(DX), Z28, Z4
-	VPANDD          2368(DX), Z28, Z5
-	VPANDD          2432(DX), Z28, Z6
-	VPANDD          2496(DX), Z28, Z7
-	VPANDD          2560(DX), Z28, Z8
-	VPANDD          2624(DX), Z28, Z9
+	VPANDD          2176(DX), Z31, Z2
+	VPANDD          2240(DX), Z31, Z3
+	VPANDD          2304(DX), Z31, Z4
+	VPANDD          2368(DX), Z31, Z5
+	VPANDD          2432(DX), Z31, Z6
+	VPANDD          2496(DX), Z31, Z7
+	VPANDD          2560(DX), Z31, Z8
+	VPANDD          2624(DX), Z31, Z9
 	MOVL            $0x00000007, R12
 	JMP             rows
 
@@ -33474,31 +36827,31 @@ group7:
 	PREFETCHT1 2176(R11)
 	PREFETCHT1 2240(R11)
 	VMOVUPS    1536(DX), Z0
-	VPSHUFB    Z25, Z0, Z0
+	VPSHUFB    Z24, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    1600(DX), Z1
-	VPSHUFB    Z25, Z1, Z1
+	VPSHUFB    Z24, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 2176(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 2240(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 2304(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 2368(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 2432(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 2496(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 2560(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 2624(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000008, R12
 
 rows:
@@ -33600,10 +36953,10 @@ by4:
 	VBROADCASTSS     148(R10), Z14
 	VPMADDUBSW       Z14, Z9, Z14
 	VPADDW           Z14, Z13, Z13
-	VPMADDWD         Z23, Z10, Z10
-	VPMADDWD         Z23, Z11, Z11
-	VPMADDWD         Z23, Z12, Z12
-	VPMADDWD         Z23, Z13, Z13
+	VPMADDWD         Z30, Z10, Z10
+	VPMADDWD         Z30, Z11, Z11
+	VPMADDWD         Z30, Z12, Z12
+	VPMADDWD         Z30, Z13, Z13
 	VCVTDQ2PS        Z10, Z10
 	VCVTDQ2PS        Z11, Z11
 	VCVTDQ2PS        Z12, Z12
@@ -33662,7 +37015,7 @@ by1:
 	VBROADCASTSS     28(R10), Z11
 	VPMADDUBSW       Z11, Z9, Z11
 	VPADDW           Z11, Z10, Z10
-	VPMADDWD         Z23, Z10, Z10
+	VPMADDWD         Z30, Z10, Z10
 	VCVTDQ2PS        Z10, Z10
 	VMULPS           Z0, Z10, Z10
 	VFMADD231PS.BCST 36(R10), Z1, Z10
@@ -33710,15 +37063,15 @@ above6:
 	RET
 
 constants:
-	VMOVUPS tableb7e5bdfa<>+0(SB), Z31
-	VMOVUPS table97bf3681<>+0(SB), Z30
-	VMOVUPS tableb5b57328<>+0(SB), Z29
-	VMOVUPS table5370da18<>+0(SB), Z28
-	VMOVUPS table64776639<>+0(SB), Z27
-	VMOVUPS table872e827b<>+0(SB), Z26
-	VMOVUPS table74e6d2c3<>+0(SB), Z25
-	VMOVUPS table188479da<>+0(SB), Z24
-	VMOVUPS table21315b0f<>+0(SB), Z23
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table21315b0f<>+0(SB), Z30
+	VMOVUPS tableb7e5bdfa<>+0(SB), Z29
+	VMOVUPS table97bf3681<>+0(SB), Z28
+	VMOVUPS tableb5b57328<>+0(SB), Z27
+	VMOVUPS table64776639<>+0(SB), Z26
+	VMOVUPS table872e827b<>+0(SB), Z25
+	VMOVUPS table74e6d2c3<>+0(SB), Z24
+	VMOVUPS table188479da<>+0(SB), Z23
 	JMP     start
 
 // func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -33737,11 +37090,10 @@ TEXT ·stripVNNIQ4K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
 	VBROADCASTI64X4  16(BX), Z2
@@ -33795,22 +37147,24 @@ single:
 	VPANDD           (DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
 	VPANDD           64(DX), Z31, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
 	VPANDD           192(DX), Z31, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
 	VPANDD           256(DX), Z31, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           320(DX), Z31, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
+	PREFETCHT0       1024(SI)
 	VPANDD           384(DX), Z31, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           448(DX), Z31, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
 	VBROADCASTI32X4  (BX), Z1
@@ -33866,33 +37220,34 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 36(R10), Z3, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
-	PREFETCHT1       64(BX)(R11*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    40(R10), Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    44(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    48(R10), Z1, Z2
+	PREFETCHT0       1024(DI)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    52(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
 	VPSRLD           $0x04, 256(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    56(R10), Z1, Z2
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    60(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
 	VPSRLD           $0x04, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    64(R10), Z1, Z2
-	PREFETCHT1       128(BX)(R11*1)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    68(R10), Z1, Z2
@@ -33959,22 +37314,24 @@ single:
 	VPANDD           1024(DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    80(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
+	PREFETCHT0       1024(R8)
 	VPANDD           1088(DX), Z31, Z1
 	VPDPBUSD.BCST    84(R10), Z1, Z2
+	PREFETCHT0       1024(R8)(AX*1)
 	VPANDD           1152(DX), Z31, Z1
 	VPDPBUSD.BCST    88(R10), Z1, Z2
-	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
 	VPANDD           1216(DX), Z31, Z1
 	VPDPBUSD.BCST    92(R10), Z1, Z2
 	VPANDD           1280(DX), Z31, Z1
 	VPDPBUSD.BCST    96(R10), Z1, Z2
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPANDD           1344(DX), Z31, Z1
 	VPDPBUSD.BCST    100(R10), Z1, Z2
+	PREFETCHT0       1088(BX)
 	VPANDD           1408(DX), Z31, Z1
 	VPDPBUSD.BCST    104(R10), Z1, Z2
-	PREFETCHT1       192(BX)(R11*1)
+	PREFETCHT0       1088(BX)(AX*1)
 	VPANDD           1472(DX), Z31, Z1
 	VPDPBUSD.BCST    108(R10), Z1, Z2
 	VMOVUPS          768(DX), Z1
@@ -33989,33 +37346,34 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 116(R10), Z3, Z2
 	VFMADD231PS.BCST 112(R10), Z2, Z0
-	PREFETCHT1       192(SI)(R11*1)
 	VPSRLD           $0x04, 1024(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    120(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
 	VPSRLD           $0x04, 1088(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    124(R10), Z1, Z2
-	PREFETCHT1       192(DI)(R11*1)
+	PREFETCHT0       1088(BX)(CX*1)
 	VPSRLD           $0x04, 1152(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    128(R10), Z1, Z2
+	PREFETCHT0       1088(SI)
 	VPSRLD           $0x04, 1216(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    132(R10), Z1, Z2
-	PREFETCHT1       192(R8)(R11*1)
 	VPSRLD           $0x04, 1280(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    136(R10), Z1, Z2
+	PREFETCHT0       1088(SI)(AX*1)
 	VPSRLD           $0x04, 1344(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    140(R10), Z1, Z2
-	PREFETCHT1       256(BX)(R11*1)
+	PREFETCHT0       1088(SI)(AX*2)
 	VPSRLD           $0x04, 1408(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    144(R10), Z1, Z2
-	PREFETCHT1       256(SI)(R11*1)
+	PREFETCHT0       1088(SI)(CX*1)
 	VPSRLD           $0x04, 1472(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    148(R10), Z1, Z2
@@ -34082,22 +37440,24 @@ single:
 	VPANDD           1536(DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    160(R10), Z1, Z2
-	PREFETCHT1       256(DI)(R11*1)
+	PREFETCHT0       1088(DI)
 	VPANDD           1600(DX), Z31, Z1
 	VPDPBUSD.BCST    164(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(AX*1)
 	VPANDD           1664(DX), Z31, Z1
 	VPDPBUSD.BCST    168(R10), Z1, Z2
-	PREFETCHT1       256(R8)(R11*1)
+	PREFETCHT0       1088(DI)(AX*2)
 	VPANDD           1728(DX), Z31, Z1
 	VPDPBUSD.BCST    172(R10), Z1, Z2
 	VPANDD           1792(DX), Z31, Z1
 	VPDPBUSD.BCST    176(R10), Z1, Z2
-	PREFETCHT1       320(BX)(R11*1)
+	PREFETCHT0       1088(DI)(CX*1)
 	VPANDD           1856(DX), Z31, Z1
 	VPDPBUSD.BCST    180(R10), Z1, Z2
+	PREFETCHT0       1088(R8)
 	VPANDD           1920(DX), Z31, Z1
 	VPDPBUSD.BCST    184(R10), Z1, Z2
-	PREFETCHT1       320(SI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*1)
 	VPANDD           1984(DX), Z31, Z1
 	VPDPBUSD.BCST    188(R10), Z1, Z2
 	VPANDD           704(DX), Z31, Z1
@@ -34123,33 +37483,34 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 196(R10), Z3, Z2
 	VFMADD231PS.BCST 192(R10), Z2, Z0
-	PREFETCHT1       320(DI)(R11*1)
 	VPSRLD           $0x04, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    200(R10), Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
 	VPSRLD           $0x04, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    204(R10), Z1, Z2
-	PREFETCHT1       320(R8)(R11*1)
+	PREFETCHT0       1088(R8)(CX*1)
 	VPSRLD           $0x04, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    208(R10), Z1, Z2
+	PREFETCHT0       1152(BX)
 	VPSRLD           $0x04, 1728(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    212(R10), Z1, Z2
-	PREFETCHT1       384(BX)(R11*1)
 	VPSRLD           $0x04, 1792(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    216(R10), Z1, Z2
+	PREFETCHT0       1152(BX)(AX*1)
 	VPSRLD           $0x04, 1856(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    220(R10), Z1, Z2
-	PREFETCHT1       384(SI)(R11*1)
+	PREFETCHT0       1152(BX)(AX*2)
 	VPSRLD           $0x04, 1920(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    224(R10), Z1, Z2
-	PREFETCHT1       384(DI)(R11*1)
+	PREFETCHT0       1152(BX)(CX*1)
 	VPSRLD           $0x04, 1984(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    228(R10), Z1, Z2
@@ -34216,22 +37577,24 @@ single:
 	VPANDD           2176(DX), Z31, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    240(R10), Z1, Z2
-	PREFETCHT1       384(R8)(R11*1)
+	PREFETCHT0       1152(SI)
 	VPANDD           2240(DX), Z31, Z1
 	VPDPBUSD.BCST    244(R10), Z1, Z2
+	PREFETCHT0       1152(SI)(AX*1)
 	VPANDD           2304(DX), Z31, Z1
 	VPDPBUSD.BCST    248(R10), Z1, Z2
-	PREFETCHT1       448(BX)(R11*1)
+	PREFETCHT0       1152(SI)(AX*2)
 	VPANDD           2368(DX), Z31, Z1
 	VPDPBUSD.BCST    252(R10), Z1, Z2
 	VPANDD           2432(DX), Z31, Z1
 	VPDPBUSD.BCST    256(R10), Z1, Z2
-	PREFETCHT1       448(SI)(R11*1)
+	PREFETCHT0       1152(SI)(CX*1)
 	VPANDD           2496(DX), Z31, Z1
 	VPDPBUSD.BCST    260(R10), Z1, Z2
+	PREFETCHT0       1152(DI)
 	VPANDD           2560(DX), Z31, Z1
 	VPDPBUSD.BCST    264(R10), Z1, Z2
-	PREFETCHT1       448(DI)(R11*1)
+	PREFETCHT0       1152(DI)(AX*1)
 	VPANDD           2624(DX), Z31, Z1
 	VPDPBUSD.BCST    268(R10), Z1, Z2
 	VMOVUPS          2048(DX), Z1
@@ -34246,33 +37609,34 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 276(R10), Z3, Z2
 	VFMADD231PS.BCST 272(R10), Z2, Z0
-	PREFETCHT1       448(R8)(R11*1)
 	VPSRLD           $0x04, 2176(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    280(R10), Z1, Z2
+	PREFETCHT0       1152(DI)(AX*2)
 	VPSRLD           $0x04, 2240(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    284(R10), Z1, Z2
-	PREFETCHT1       512(BX)(R11*1)
+	PREFETCHT0       1152(DI)(CX*1)
 	VPSRLD           $0x04, 2304(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    288(R10), Z1, Z2
+	PREFETCHT0       1152(R8)
 	VPSRLD           $0x04, 2368(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    292(R10), Z1, Z2
-	PREFETCHT1       512(SI)(R11*1)
 	VPSRLD           $0x04, 2432(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    296(R10), Z1, Z2
+	PREFETCHT0       1152(R8)(AX*1)
 	VPSRLD           $0x04, 2496(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    300(R10), Z1, Z2
-	PREFETCHT1       512(DI)(R11*1)
+	PREFETCHT0       1152(R8)(AX*2)
 	VPSRLD           $0x04, 2560(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    304(R10), Z1, Z2
-	PREFETCHT1       512(R8)(R11*1)
+	PREFETCHT0       1152(R8)(CX*1)
 	VPSRLD           $0x04, 2624(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPDPBUSD.BCST    308(R10), Z1, Z2
@@ -34289,14 +37653,14 @@ single:
 	VFMADD231PS.BCST 316(R10), Z3, Z2
 	VFMADD231PS.BCST 312(R10), Z2, Z0
 	LEAQ             320(R10), R10
-	ADDQ             $0x000001b0, R11
 	ADDQ             $0x00000090, BX
 	ADDQ             $0x00000090, SI
 	ADDQ             $0x00000090, DI
 	ADDQ             $0x00000090, R8
 	SUBQ             $0x00000100, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -34948,11 +38312,10 @@ TEXT ·stripAVXVNNIQ4K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
 	VBROADCASTI128 16(BX), Y1
@@ -35004,11 +38367,11 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   12(R8), Y3
@@ -35017,6 +38380,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        160(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   20(R8), Y3
@@ -35025,7 +38389,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        224(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   28(R8), Y3
@@ -35094,7 +38458,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   44(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35110,17 +38474,18 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   56(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        160(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   60(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        192(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   64(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35185,11 +38550,11 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   80(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        544(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   84(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        576(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   88(R8), Y3
@@ -35202,7 +38567,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   96(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        672(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   100(R8), Y3
@@ -35211,6 +38576,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   104(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)
 	VMOVUPS        736(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   108(R8), Y3
@@ -35229,7 +38595,6 @@ single:
 	VFMADD231PS    Y1, Y3, Y2
 	VBROADCASTSS   112(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     192(BX)(R9*1)
 	VMOVUPS        512(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35241,6 +38606,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   124(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        576(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35251,12 +38617,12 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   132(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        640(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   136(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        672(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35267,7 +38633,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   144(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        736(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35336,11 +38702,11 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   164(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)
 	VMOVUPS        832(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   168(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        864(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   172(R8), Y3
@@ -35349,6 +38715,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   176(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        928(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   180(R8), Y3
@@ -35357,7 +38724,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   184(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        992(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   188(R8), Y3
@@ -35402,7 +38769,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   204(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        832(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35418,17 +38785,18 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   216(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)
 	VMOVUPS        928(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   220(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(BX)(R9*1)
 	VMOVUPS        960(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   224(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*1)
 	VMOVUPS        992(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35493,11 +38861,11 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   240(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(SI)(R9*1)
 	VMOVUPS        1120(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   244(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*2)
 	VMOVUPS        1152(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   248(R8), Y3
@@ -35510,7 +38878,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   256(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     448(BX)(R9*1)
+	PREFETCHT0     1152(BX)(CX*1)
 	VMOVUPS        1248(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   260(R8), Y3
@@ -35519,6 +38887,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   264(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(SI)
 	VMOVUPS        1312(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   268(R8), Y3
@@ -35537,7 +38906,6 @@ single:
 	VFMADD231PS    Y1, Y3, Y2
 	VBROADCASTSS   272(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     448(SI)(R9*1)
 	VMOVUPS        1088(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35549,6 +38917,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   284(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(SI)(AX*1)
 	VMOVUPS        1152(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35559,12 +38928,12 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   292(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(BX)(R9*1)
 	VMOVUPS        1216(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   296(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(SI)(AX*2)
 	VMOVUPS        1248(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35575,7 +38944,7 @@ single:
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VBROADCASTSS   304(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(SI)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VMOVUPS        1312(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -35596,12 +38965,12 @@ single:
 	VBROADCASTSS   312(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           320(R8), R8
-	ADDQ           $0x000001b0, R9
 	ADDQ           $0x00000090, BX
 	ADDQ           $0x00000090, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -37009,8 +40378,7 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 	VMOVUPS table0e0afa9d<>+0(SB), Y3
@@ -37111,7 +40479,7 @@ single:
 	VBROADCASTSS   4(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)
 	VPAND          64(DX), Y2, Y4
 	VMOVUPS        320(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -37136,7 +40504,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   16(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          160(DX), Y2, Y4
 	VMOVUPS        416(DX), Y7
 	VPSLLD         $0x04, Y7, Y7
@@ -37153,6 +40521,7 @@ single:
 	VBROADCASTSS   24(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          224(DX), Y2, Y4
 	VMOVUPS        480(DX), Y7
 	VPSLLD         $0x04, Y7, Y7
@@ -37216,7 +40585,6 @@ single:
 	VFMADD231PS    Y4, Y6, Y5
 	VBROADCASTSS   32(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     64(BX)(R9*1)
 	VMOVUPS        (DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37236,6 +40604,7 @@ single:
 	VBROADCASTSS   44(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        64(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37246,7 +40615,6 @@ single:
 	VBROADCASTSS   48(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        96(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37267,6 +40635,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   56(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1024(SI)
 	VMOVUPS        160(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37277,7 +40646,6 @@ single:
 	VBROADCASTSS   60(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        192(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37288,6 +40656,7 @@ single:
 	VBROADCASTSS   64(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37361,7 +40730,6 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   80(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     128(SI)(R9*1)
 	VPAND          800(DX), Y2, Y4
 	VMOVUPS        288(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -37370,6 +40738,7 @@ single:
 	VBROADCASTSS   84(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1024(SI)(AX*2)
 	VPAND          832(DX), Y2, Y4
 	VMOVUPS        320(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -37387,7 +40756,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     192(BX)(R9*1)
 	VPAND          896(DX), Y2, Y4
 	VMOVUPS        384(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -37395,6 +40763,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   96(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1024(SI)(CX*1)
 	VPAND          928(DX), Y2, Y4
 	VMOVUPS        416(DX), Y7
 	VPSLLD         $0x02, Y7, Y7
@@ -37411,7 +40780,7 @@ single:
 	VBROADCASTSS   104(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
-	PREFETCHT1     192(SI)(R9*1)
+	PREFETCHT0     1088(BX)
 	VPAND          992(DX), Y2, Y4
 	VMOVUPS        480(DX), Y7
 	VPSLLD         $0x02, Y7, Y7
@@ -37455,7 +40824,7 @@ single:
 	VBROADCASTSS   124(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        832(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37486,7 +40855,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   136(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     256(SI)(R9*1)
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        928(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37507,7 +40876,7 @@ single:
 	VBROADCASTSS   144(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        992(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37585,7 +40954,7 @@ single:
 	VBROADCASTSS   164(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)
 	VPAND          1088(DX), Y2, Y4
 	VPAND          320(DX), Y3, Y6
 	VPOR           Y6, Y4, Y4
@@ -37604,7 +40973,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   176(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*1)
 	VPAND          1184(DX), Y2, Y4
 	VPAND          416(DX), Y3, Y7
 	VPOR           Y7, Y4, Y4
@@ -37617,6 +40986,7 @@ single:
 	VBROADCASTSS   184(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
+	PREFETCHT0     1088(SI)(AX*2)
 	VPAND          1248(DX), Y2, Y4
 	VPAND          480(DX), Y3, Y7
 	VPOR           Y7, Y4, Y4
@@ -37653,7 +41023,6 @@ single:
 	VFMADD231PS    Y4, Y6, Y5
 	VBROADCASTSS   192(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     384(SI)(R9*1)
 	VMOVUPS        1024(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37673,6 +41042,7 @@ single:
 	VBROADCASTSS   204(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        1088(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37683,7 +41053,6 @@ single:
 	VBROADCASTSS   208(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     448(BX)(R9*1)
 	VMOVUPS        1120(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37704,6 +41073,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   216(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1152(BX)
 	VMOVUPS        1184(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37714,7 +41084,6 @@ single:
 	VBROADCASTSS   220(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
-	PREFETCHT1     448(SI)(R9*1)
 	VMOVUPS        1216(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37725,6 +41094,7 @@ single:
 	VBROADCASTSS   224(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
+	PREFETCHT0     1152(BX)(AX*1)
 	VMOVUPS        1248(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37798,7 +41168,6 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   240(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     512(BX)(R9*1)
 	VPAND          1376(DX), Y2, Y4
 	VMOVUPS        288(DX), Y6
 	VPSRLD         $0x02, Y6, Y6
@@ -37807,6 +41176,7 @@ single:
 	VBROADCASTSS   244(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
+	PREFETCHT0     1152(BX)(AX*2)
 	VPAND          1408(DX), Y2, Y4
 	VMOVUPS        320(DX), Y6
 	VPSRLD         $0x02, Y6, Y6
@@ -37824,7 +41194,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     512(SI)(R9*1)
 	VPAND          1472(DX), Y2, Y4
 	VMOVUPS        384(DX), Y6
 	VPSRLD         $0x02, Y6, Y6
@@ -37832,6 +41201,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   256(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1152(BX)(CX*1)
 	VPAND          1504(DX), Y2, Y4
 	VMOVUPS        416(DX), Y7
 	VPSRLD         $0x02, Y7, Y7
@@ -37848,7 +41218,7 @@ single:
 	VBROADCASTSS   264(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
-	PREFETCHT1     576(BX)(R9*1)
+	PREFETCHT0     1152(SI)
 	VPAND          1568(DX), Y2, Y4
 	VMOVUPS        480(DX), Y7
 	VPSRLD         $0x02, Y7, Y7
@@ -37892,7 +41262,7 @@ single:
 	VBROADCASTSS   284(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
-	PREFETCHT1     576(SI)(R9*1)
+	PREFETCHT0     1152(SI)(AX*1)
 	VMOVUPS        1408(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37923,7 +41293,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   296(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     640(BX)(R9*1)
+	PREFETCHT0     1152(SI)(AX*2)
 	VMOVUPS        1504(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37944,7 +41314,7 @@ single:
 	VBROADCASTSS   304(R8), Y7
 	VPMADDUBSW     Y7, Y4, Y7
 	VPADDW         Y7, Y6, Y6
-	PREFETCHT1     640(SI)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VMOVUPS        1568(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -37972,12 +41342,12 @@ single:
 	VBROADCASTSS   312(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
 	LEAQ           320(R8), R8
-	ADDQ           $0x00000210, R9
 	ADDQ           $0x000000b0, BX
 	ADDQ           $0x000000b0, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -38935,7 +42305,7 @@ constants:
 	JMP start
 
 // func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ5K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -38950,6 +42320,941 @@ TEXT ·stripWideQ5K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	VBROADCASTI64X4  48(BX), Z2
+	VINSERTI64X4     $0x01, 48(SI), Z2, Z2
+	VBROADCASTI64X4  48(DI), Z3
+	VINSERTI64X4     $0x01, 48(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  48(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 48(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  48(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 48(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  48(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 48(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  48(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 48(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  48(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 48(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  48(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 48(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, (DX)
+	VMOVUPS          Z7, 64(DX)
+	VMOVUPS          Z9, 128(DX)
+	VMOVUPS          Z5, 192(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 256(DX)
+	VMOVUPS          Z8, 320(DX)
+	VMOVUPS          Z1, 384(DX)
+	VMOVUPS          Z6, 448(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTI64X4  16(BX), Z3
+	VINSERTI64X4     $0x01, 16(SI), Z3, Z3
+	VBROADCASTI64X4  16(DI), Z4
+	VINSERTI64X4     $0x01, 16(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  16(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 16(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  16(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 16(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  16(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 16(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  16(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 16(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  16(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 16(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  16(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 16(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z11, Z10, Z4
+	VPUNPCKHQDQ      Z11, Z10, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z10
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 512(DX)
+	VMOVUPS          Z8, 576(DX)
+	VMOVUPS          Z10, 640(DX)
+	VMOVUPS          Z6, 704(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z7
+	VPUNPCKLQDQ      Z4, Z2, Z5
+	VPUNPCKHQDQ      Z4, Z2, Z9
+	VPUNPCKLQDQ      Z7, Z3, Z2
+	VPUNPCKHQDQ      Z7, Z3, Z7
+	VMOVUPS          Z5, 768(DX)
+	VMOVUPS          Z9, 832(DX)
+	VMOVUPS          Z2, 896(DX)
+	VMOVUPS          Z7, 960(DX)
+	VPSLLD           $0x04, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)
+	VPANDD           64(DX), Z31, Z1
+	VPSLLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VPSLLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	VPANDD           192(DX), Z31, Z1
+	VPSLLD           $0x04, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPANDD           256(DX), Z31, Z1
+	VPSLLD           $0x04, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           320(DX), Z31, Z1
+	VPSLLD           $0x04, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     20(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(SI)
+	VPANDD           384(DX), Z31, Z1
+	VPSLLD           $0x04, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     24(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           448(DX), Z31, Z1
+	VPSLLD           $0x04, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     28(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 1024(DX)
+	VMOVUPS          Z5, 1088(DX)
+	VMOVUPS          Z6, 1152(DX)
+	VMOVUPS          Z4, 1216(DX)
+	VPANDD           1088(DX), Z28, Z1
+	VMOVUPS          Z1, 1280(DX)
+	VMOVUPS          1280(DX), Z1
+	VPSHUFB          Z27, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VPANDD           1024(DX), Z26, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1344(DX)
+	VMULPS           1344(DX), Z1, Z1
+	VPANDD           1152(DX), Z28, Z3
+	VMOVUPS          Z3, 1408(DX)
+	VMOVUPS          1408(DX), Z3
+	VPSHUFB          Z27, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VPSRLD           $0x10, 1024(DX), Z4
+	VPANDD           Z26, Z4, Z4
+	VPMOVDW          Z4, Y4
+	VCVTPH2PS        Y4, Z4
+	VMOVUPS          Z4, 1472(DX)
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 36(R10), Z3, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     40(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     44(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(CX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     48(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     52(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x04, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     56(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     60(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(DI)(AX*2)
+	VPSRLD           $0x04, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     64(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x03, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     68(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1280(DX), Z1
+	VPSHUFB          Z25, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VMOVUPS          1408(DX), Z3
+	VPSHUFB          Z25, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 76(R10), Z3, Z2
+	VFMADD231PS.BCST 72(R10), Z2, Z0
+	VBROADCASTI64X4  80(BX), Z2
+	VINSERTI64X4     $0x01, 80(SI), Z2, Z2
+	VBROADCASTI64X4  80(DI), Z3
+	VINSERTI64X4     $0x01, 80(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  80(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 80(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  80(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 80(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  80(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 80(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  80(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 80(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  80(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 80(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  80(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 80(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 1536(DX)
+	VMOVUPS          Z7, 1600(DX)
+	VMOVUPS          Z9, 1664(DX)
+	VMOVUPS          Z5, 1728(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 1792(DX)
+	VMOVUPS          Z8, 1856(DX)
+	VMOVUPS          Z1, 1920(DX)
+	VMOVUPS          Z6, 1984(DX)
+	VPANDD           1536(DX), Z31, Z1
+	VPSLLD           $0x02, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     80(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)
+	VPANDD           1600(DX), Z31, Z1
+	VPSLLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     84(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*1)
+	VPANDD           1664(DX), Z31, Z1
+	VPSLLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     88(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	VPANDD           1728(DX), Z31, Z1
+	VPSLLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     92(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPANDD           1792(DX), Z31, Z1
+	VPSLLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     96(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(R8)(CX*1)
+	VPANDD           1856(DX), Z31, Z1
+	VPSLLD           $0x02, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     100(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1088(BX)
+	VPANDD           1920(DX), Z31, Z1
+	VPSLLD           $0x02, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     104(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1088(BX)(AX*1)
+	VPANDD           1984(DX), Z31, Z1
+	VPSLLD           $0x02, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     108(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1280(DX), Z1
+	VPSHUFB          Z24, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VMOVUPS          1408(DX), Z3
+	VPSHUFB          Z24, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 116(R10), Z3, Z2
+	VFMADD231PS.BCST 112(R10), Z2, Z0
+	VPSRLD           $0x04, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     120(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
+	VPSRLD           $0x04, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     124(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(CX*1)
+	VPSRLD           $0x04, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     128(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)
+	VPSRLD           $0x04, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     132(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x04, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     136(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1088(SI)(AX*1)
+	VPSRLD           $0x04, 1856(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     140(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1088(SI)(AX*2)
+	VPSRLD           $0x04, 1920(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     144(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1088(SI)(CX*1)
+	VPSRLD           $0x04, 1984(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSLLD           $0x01, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     148(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1280(DX), Z1
+	VPSHUFB          Z23, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VMOVUPS          1408(DX), Z3
+	VPSHUFB          Z23, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 156(R10), Z3, Z2
+	VFMADD231PS.BCST 152(R10), Z2, Z0
+	VBROADCASTI64X4  112(BX), Z2
+	VINSERTI64X4     $0x01, 112(SI), Z2, Z2
+	VBROADCASTI64X4  112(DI), Z3
+	VINSERTI64X4     $0x01, 112(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  112(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 112(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  112(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 112(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  112(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 112(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  112(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 112(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  112(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 112(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  112(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 112(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 2048(DX)
+	VMOVUPS          Z7, 2112(DX)
+	VMOVUPS          Z9, 2176(DX)
+	VMOVUPS          Z5, 2240(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 2304(DX)
+	VMOVUPS          Z8, 2368(DX)
+	VMOVUPS          Z1, 2432(DX)
+	VMOVUPS          Z6, 2496(DX)
+	VPANDD           2048(DX), Z31, Z1
+	VPANDD           512(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     160(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)
+	VPANDD           2112(DX), Z31, Z1
+	VPANDD           576(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     164(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*1)
+	VPANDD           2176(DX), Z31, Z1
+	VPANDD           640(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     168(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*2)
+	VPANDD           2240(DX), Z31, Z1
+	VPANDD           704(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     172(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPANDD           2304(DX), Z31, Z1
+	VPANDD           768(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     176(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1088(DI)(CX*1)
+	VPANDD           2368(DX), Z31, Z1
+	VPANDD           832(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     180(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1088(R8)
+	VPANDD           2432(DX), Z31, Z1
+	VPANDD           896(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     184(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1088(R8)(AX*1)
+	VPANDD           2496(DX), Z31, Z1
+	VPANDD           960(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     188(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPANDD           1216(DX), Z31, Z1
+	VPSRLD           $0x02, 1088(DX), Z3
+	VPANDD           Z22, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VMOVUPS          Z1, 2560(DX)
+	VMOVUPS          2560(DX), Z1
+	VPSHUFB          Z27, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VPSRLD           $0x04, 1216(DX), Z3
+	VPANDD           Z31, Z3, Z3
+	VPSRLD           $0x02, 1152(DX), Z4
+	VPANDD           Z22, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VMOVUPS          Z3, 2624(DX)
+	VMOVUPS          2624(DX), Z3
+	VPSHUFB          Z27, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 196(R10), Z3, Z2
+	VFMADD231PS.BCST 192(R10), Z2, Z0
+	VPSRLD           $0x04, 2048(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     200(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
+	VPSRLD           $0x04, 2112(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     204(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(CX*1)
+	VPSRLD           $0x04, 2176(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     208(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)
+	VPSRLD           $0x04, 2240(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     212(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x04, 2304(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     216(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(BX)(AX*1)
+	VPSRLD           $0x04, 2368(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     220(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1152(BX)(AX*2)
+	VPSRLD           $0x04, 2432(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     224(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1152(BX)(CX*1)
+	VPSRLD           $0x04, 2496(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x01, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     228(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          2560(DX), Z1
+	VPSHUFB          Z25, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VMOVUPS          2624(DX), Z3
+	VPSHUFB          Z25, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 236(R10), Z3, Z2
+	VFMADD231PS.BCST 232(R10), Z2, Z0
+	VBROADCASTI64X4  144(BX), Z2
+	VINSERTI64X4     $0x01, 144(SI), Z2, Z2
+	VBROADCASTI64X4  144(DI), Z3
+	VINSERTI64X4     $0x01, 144(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  144(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 144(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  144(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 144(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  144(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 144(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  144(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 144(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  144(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 144(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  144(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 144(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 2688(DX)
+	VMOVUPS          Z7, 2752(DX)
+	VMOVUPS          Z9, 2816(DX)
+	VMOVUPS          Z5, 2880(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 2944(DX)
+	VMOVUPS          Z8, 3008(DX)
+	VMOVUPS          Z1, 3072(DX)
+	VMOVUPS          Z6, 3136(DX)
+	VPANDD           2688(DX), Z31, Z1
+	VPSRLD           $0x02, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     240(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(SI)
+	VPANDD           2752(DX), Z31, Z1
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     244(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*1)
+	VPANDD           2816(DX), Z31, Z1
+	VPSRLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     248(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*2)
+	VPANDD           2880(DX), Z31, Z1
+	VPSRLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     252(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPANDD           2944(DX), Z31, Z1
+	VPSRLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     256(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(SI)(CX*1)
+	VPANDD           3008(DX), Z31, Z1
+	VPSRLD           $0x02, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     260(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1152(DI)
+	VPANDD           3072(DX), Z31, Z1
+	VPSRLD           $0x02, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     264(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1152(DI)(AX*1)
+	VPANDD           3136(DX), Z31, Z1
+	VPSRLD           $0x02, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     268(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          2560(DX), Z1
+	VPSHUFB          Z24, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VMOVUPS          2624(DX), Z3
+	VPSHUFB          Z24, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 276(R10), Z3, Z2
+	VFMADD231PS.BCST 272(R10), Z2, Z0
+	VPSRLD           $0x04, 2688(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     280(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(DI)(AX*2)
+	VPSRLD           $0x04, 2752(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     284(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)(CX*1)
+	VPSRLD           $0x04, 2816(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     288(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)
+	VPSRLD           $0x04, 2880(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     292(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	VPSRLD           $0x04, 2944(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     296(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(R8)(AX*1)
+	VPSRLD           $0x04, 3008(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 832(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     300(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1152(R8)(AX*2)
+	VPSRLD           $0x04, 3072(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 896(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     304(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	PREFETCHT0       1152(R8)(CX*1)
+	VPSRLD           $0x04, 3136(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x03, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     308(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          2560(DX), Z1
+	VPSHUFB          Z23, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1344(DX), Z1, Z1
+	VMOVUPS          2624(DX), Z3
+	VPSHUFB          Z23, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1472(DX), Z3, Z3
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 316(R10), Z3, Z2
+	VFMADD231PS.BCST 312(R10), Z2, Z0
+	LEAQ             320(R10), R10
+	ADDQ             $0x000000b0, BX
+	ADDQ             $0x000000b0, SI
+	ADDQ             $0x000000b0, DI
+	ADDQ             $0x000000b0, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -38987,23 +43292,23 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          64(DX), Z31, Z0
+	VPANDD          64(DX), Z28, Z0
 	VMOVUPS         Z0, 256(DX)
 	VMOVUPS         256(DX), Z0
-	VPSHUFB         Z30, Z0, Z0
+	VPSHUFB         Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
-	VPANDD          (DX), Z29, Z1
+	VPANDD          (DX), Z26, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 320(DX)
 	VMULPS          320(DX), Z0, Z0
-	VPANDD          128(DX), Z31, Z1
+	VPANDD          128(DX), Z28, Z1
 	VMOVUPS         Z1, 384(DX)
 	VMOVUPS         384(DX), Z1
-	VPSHUFB         Z30, Z1, Z1
+	VPSHUFB         Z27, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VPSRLD          $0x10, (DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z26, Z2, Z2
 	VPMOVDW         Z2, Y2
 	VCVTPH2PS       Y2, Z2
 	VMOVUPS         Z2, 448(DX)
@@ -39058,7 +43363,7 @@ block:
 	VMOVUPS         Z9, 832(DX)
 	VMOVUPS         Z2, 896(DX)
 	VMOVUPS         Z7, 960(DX)
-	VPANDD          512(DX), Z28, Z2
+	VPANDD          512(DX), Z31, Z2
 	VBROADCASTI64X4 16(BX), Z4
 	VINSERTI64X4    $0x01, 16(SI), Z4, Z4
 	VBROADCASTI64X4 16(DI), Z5
@@ -39108,35 +43413,35 @@ block:
 	VMOVUPS         Z3, 1408(DX)
 	VMOVUPS         Z8, 1472(DX)
 	VPSLLD          $0x04, 1024(DX), Z3
-	VPANDD          Z27, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          576(DX), Z28, Z3
+	VPANDD          576(DX), Z31, Z3
 	VPSLLD          $0x04, 1088(DX), Z4
-	VPANDD          Z27, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          640(DX), Z28, Z4
+	VPANDD          640(DX), Z31, Z4
 	VPSLLD          $0x04, 1152(DX), Z5
-	VPANDD          Z27, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          704(DX), Z28, Z5
+	VPANDD          704(DX), Z31, Z5
 	VPSLLD          $0x04, 1216(DX), Z6
-	VPANDD          Z27, Z6, Z6
+	VPANDD          Z30, Z6, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          768(DX), Z28, Z6
+	VPANDD          768(DX), Z31, Z6
 	VPSLLD          $0x04, 1280(DX), Z7
-	VPANDD          Z27, Z7, Z7
+	VPANDD          Z30, Z7, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          832(DX), Z28, Z7
+	VPANDD          832(DX), Z31, Z7
 	VPSLLD          $0x04, 1344(DX), Z8
-	VPANDD          Z27, Z8, Z8
+	VPANDD          Z30, Z8, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          896(DX), Z28, Z8
+	VPANDD          896(DX), Z31, Z8
 	VPSLLD          $0x04, 1408(DX), Z9
-	VPANDD          Z27, Z9, Z9
+	VPANDD          Z30, Z9, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          960(DX), Z28, Z9
+	VPANDD          960(DX), Z31, Z9
 	VPSLLD          $0x04, 1472(DX), Z10
-	VPANDD          Z27, Z10, Z10
+	VPANDD          Z30, Z10, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000001, R12
 	JMP             rows
@@ -39148,54 +43453,54 @@ group1:
 	PREFETCHT1 576(R11)
 	PREFETCHT1 640(R11)
 	VMOVUPS    256(DX), Z0
-	VPSHUFB    Z26, Z0, Z0
+	VPSHUFB    Z25, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    384(DX), Z1
-	VPSHUFB    Z26, Z1, Z1
+	VPSHUFB    Z25, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 512(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x03, 1024(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 576(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x03, 1088(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 640(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x03, 1152(DX), Z5
-	VPANDD     Z27, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 704(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSLLD     $0x03, 1216(DX), Z6
-	VPANDD     Z27, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 768(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSLLD     $0x03, 1280(DX), Z7
-	VPANDD     Z27, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 832(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSLLD     $0x03, 1344(DX), Z8
-	VPANDD     Z27, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 896(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSLLD     $0x03, 1408(DX), Z9
-	VPANDD     Z27, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 960(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSLLD     $0x03, 1472(DX), Z10
-	VPANDD     Z27, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000002, R12
 	JMP        rows
@@ -39208,11 +43513,11 @@ group2:
 	PREFETCHT1      960(R11)
 	PREFETCHT1      1024(R11)
 	VMOVUPS         256(DX), Z0
-	VPSHUFB         Z25, Z0, Z0
+	VPSHUFB         Z24, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          320(DX), Z0, Z0
 	VMOVUPS         384(DX), Z1
-	VPSHUFB         Z25, Z1, Z1
+	VPSHUFB         Z24, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          448(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -39265,37 +43570,37 @@ group2:
 	VMOVUPS         Z9, 1856(DX)
 	VMOVUPS         Z2, 1920(DX)
 	VMOVUPS         Z7, 1984(DX)
-	VPANDD          1536(DX), Z28, Z2
+	VPANDD          1536(DX), Z31, Z2
 	VPSLLD          $0x02, 1024(DX), Z3
-	VPANDD          Z27, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1600(DX), Z28, Z3
+	VPANDD          1600(DX), Z31, Z3
 	VPSLLD          $0x02, 1088(DX), Z4
-	VPANDD          Z27, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          1664(DX), Z28, Z4
+	VPANDD          1664(DX), Z31, Z4
 	VPSLLD          $0x02, 1152(DX), Z5
-	VPANDD          Z27, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          1728(DX), Z28, Z5
+	VPANDD          1728(DX), Z31, Z5
 	VPSLLD          $0x02, 1216(DX), Z6
-	VPANDD          Z27, Z6, Z6
+	VPANDD          Z30, Z6, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          1792(DX), Z28, Z6
+	VPANDD          1792(DX), Z31, Z6
 	VPSLLD          $0x02, 1280(DX), Z7
-	VPANDD          Z27, Z7, Z7
+	VPANDD          Z30, Z7, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          1856(DX), Z28, Z7
+	VPANDD          1856(DX), Z31, Z7
 	VPSLLD          $0x02, 1344(DX), Z8
-	VPANDD          Z27, Z8, Z8
+	VPANDD          Z30, Z8, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          1920(DX), Z28, Z8
+	VPANDD          1920(DX), Z31, Z8
 	VPSLLD          $0x02, 1408(DX), Z9
-	VPANDD          Z27, Z9, Z9
+	VPANDD          Z30, Z9, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          1984(DX), Z28, Z9
+	VPANDD          1984(DX), Z31, Z9
 	VPSLLD          $0x02, 1472(DX), Z10
-	VPANDD          Z27, Z10, Z10
+	VPANDD          Z30, Z10, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000003, R12
 	JMP             rows
@@ -39307,54 +43612,54 @@ group3:
 	PREFETCHT1 1280(R11)
 	PREFETCHT1 1344(R11)
 	VMOVUPS    256(DX), Z0
-	VPSHUFB    Z24, Z0, Z0
+	VPSHUFB    Z23, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    384(DX), Z1
-	VPSHUFB    Z24, Z1, Z1
+	VPSHUFB    Z23, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1536(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x01, 1024(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1600(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x01, 1088(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1664(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x01, 1152(DX), Z5
-	VPANDD     Z27, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 1728(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSLLD     $0x01, 1216(DX), Z6
-	VPANDD     Z27, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 1792(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSLLD     $0x01, 1280(DX), Z7
-	VPANDD     Z27, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 1856(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSLLD     $0x01, 1344(DX), Z8
-	VPANDD     Z27, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 1920(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSLLD     $0x01, 1408(DX), Z9
-	VPANDD     Z27, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 1984(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSLLD     $0x01, 1472(DX), Z10
-	VPANDD     Z27, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000004, R12
 	JMP        rows
@@ -39366,23 +43671,23 @@ group4:
 	PREFETCHT1      1600(R11)
 	PREFETCHT1      1664(R11)
 	PREFETCHT1      1728(R11)
-	VPANDD          192(DX), Z28, Z0
+	VPANDD          192(DX), Z31, Z0
 	VPSRLD          $0x02, 64(DX), Z1
-	VPANDD          Z23, Z1, Z1
+	VPANDD          Z22, Z1, Z1
 	VPORD           Z1, Z0, Z0
 	VMOVUPS         Z0, 2048(DX)
 	VMOVUPS         2048(DX), Z0
-	VPSHUFB         Z30, Z0, Z0
+	VPSHUFB         Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          320(DX), Z0, Z0
 	VPSRLD          $0x04, 192(DX), Z1
-	VPANDD          Z28, Z1, Z1
+	VPANDD          Z31, Z1, Z1
 	VPSRLD          $0x02, 128(DX), Z2
-	VPANDD          Z23, Z2, Z2
+	VPANDD          Z22, Z2, Z2
 	VPORD           Z2, Z1, Z1
 	VMOVUPS         Z1, 2112(DX)
 	VMOVUPS         2112(DX), Z1
-	VPSHUFB         Z30, Z1, Z1
+	VPSHUFB         Z27, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          448(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -39435,29 +43740,29 @@ group4:
 	VMOVUPS         Z9, 2496(DX)
 	VMOVUPS         Z2, 2560(DX)
 	VMOVUPS         Z7, 2624(DX)
-	VPANDD          2176(DX), Z28, Z2
-	VPANDD          1024(DX), Z27, Z3
+	VPANDD          2176(DX), Z31, Z2
+	VPANDD          1024(DX), Z30, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          2240(DX), Z28, Z3
-	VPANDD          1088(DX), Z27, Z4
+	VPANDD          2240(DX), Z31, Z3
+	VPANDD          1088(DX), Z30, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          2304(DX), Z28, Z4
-	VPANDD          1152(DX), Z27, Z5
+	VPANDD          2304(DX), Z31, Z4
+	VPANDD          1152(DX), Z30, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          2368(DX), Z28, Z5
-	VPANDD          1216(DX), Z27, Z6
+	VPANDD          2368(DX), Z31, Z5
+	VPANDD          1216(DX), Z30, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          2432(DX), Z28, Z6
-	VPANDD          1280(DX), Z27, Z7
+	VPANDD          2432(DX), Z31, Z6
+	VPANDD          1280(DX), Z30, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          2496(DX), Z28, Z7
-	VPANDD          1344(DX), Z27, Z8
+	VPANDD          2496(DX), Z31, Z7
+	VPANDD          1344(DX), Z30, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          2560(DX), Z28, Z8
-	VPANDD          1408(DX), Z27, Z9
+	VPANDD          2560(DX), Z31, Z8
+	VPANDD          1408(DX), Z30, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          2624(DX), Z28, Z9
-	VPANDD          1472(DX), Z27, Z10
+	VPANDD          2624(DX), Z31, Z9
+	VPANDD          1472(DX), Z30, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000005, R12
 	JMP             rows
@@ -39469,54 +43774,54 @@ group5:
 	PREFETCHT1 1984(R11)
 	PREFETCHT1 2048(R11)
 	VMOVUPS    2048(DX), Z0
-	VPSHUFB    Z26, Z0, Z0
+	VPSHUFB    Z25, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    2112(DX), Z1
-	VPSHUFB    Z26, Z1, Z1
+	VPSHUFB    Z25, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 2176(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x01, 1024(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2240(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x01, 1088(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2304(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x01, 1152(DX), Z5
-	VPANDD     Z27, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 2368(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x01, 1216(DX), Z6
-	VPANDD     Z27, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 2432(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x01, 1280(DX), Z7
-	VPANDD     Z27, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 2496(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x01, 1344(DX), Z8
-	VPANDD     Z27, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 2560(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x01, 1408(DX), Z9
-	VPANDD     Z27, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 2624(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSRLD     $0x01, 1472(DX), Z10
-	VPANDD     Z27, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000006, R12
 	JMP        rows
@@ -39529,11 +43834,11 @@ group6:
 	PREFETCHT1      2368(R11)
 	PREFETCHT1      2432(R11)
 	VMOVUPS         2048(DX), Z0
-	VPSHUFB         Z25, Z0, Z0
+	VPSHUFB         Z24, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          320(DX), Z0, Z0
 	VMOVUPS         2112(DX), Z1
-	VPSHUFB         Z25, Z1, Z1
+	VPSHUFB         Z24, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          448(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -39586,37 +43891,37 @@ group6:
 	VMOVUPS         Z9, 3008(DX)
 	VMOVUPS         Z2, 3072(DX)
 	VMOVUPS         Z7, 3136(DX)
-	VPANDD          2688(DX), Z28, Z2
+	VPANDD          2688(DX), Z31, Z2
 	VPSRLD          $0x02, 1024(DX), Z3
-	VPANDD          Z27, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          2752(DX), Z28, Z3
+	VPANDD          2752(DX), Z31, Z3
 	VPSRLD          $0x02, 1088(DX), Z4
-	VPANDD          Z27, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          2816(DX), Z28, Z4
+	VPANDD          2816(DX), Z31, Z4
 	VPSRLD          $0x02, 1152(DX), Z5
-	VPANDD          Z27, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          2880(DX), Z28, Z5
+	VPANDD          2880(DX), Z31, Z5
 	VPSRLD          $0x02, 1216(DX), Z6
-	VPANDD          Z27, Z6, Z6
+	VPANDD          Z30, Z6, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          2944(DX), Z28, Z6
+	VPANDD          2944(DX), Z31, Z6
 	VPSRLD          $0x02, 1280(DX), Z7
-	VPANDD          Z27, Z7, Z7
+	VPANDD          Z30, Z7, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          3008(DX), Z28, Z7
+	VPANDD          3008(DX), Z31, Z7
 	VPSRLD          $0x02, 1344(DX), Z8
-	VPANDD          Z27, Z8, Z8
+	VPANDD          Z30, Z8, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          3072(DX), Z28, Z8
+	VPANDD          3072(DX), Z31, Z8
 	VPSRLD          $0x02, 1408(DX), Z9
-	VPANDD          Z27, Z9, Z9
+	VPANDD          Z30, Z9, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          3136(DX), Z28, Z9
+	VPANDD          3136(DX), Z31, Z9
 	VPSRLD          $0x02, 1472(DX), Z10
-	VPANDD          Z27, Z10, Z10
+	VPANDD          Z30, Z10, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000007, R12
 	JMP             rows
@@ -39628,54 +43933,54 @@ group7:
 	PREFETCHT1 2688(R11)
 	PREFETCHT1 2752(R11)
 	VMOVUPS    2048(DX), Z0
-	VPSHUFB    Z24, Z0, Z0
+	VPSHUFB    Z23, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     320(DX), Z0, Z0
 	VMOVUPS    2112(DX), Z1
-	VPSHUFB    Z24, Z1, Z1
+	VPSHUFB    Z23, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     448(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 2688(DX), Z2
-	VPANDD     Z28, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x03, 1024(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2752(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x03, 1088(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2816(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x03, 1152(DX), Z5
-	VPANDD     Z27, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 2880(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x03, 1216(DX), Z6
-	VPANDD     Z27, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 2944(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x03, 1280(DX), Z7
-	VPANDD     Z27, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 3008(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x03, 1344(DX), Z8
-	VPANDD     Z27, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 3072(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x03, 1408(DX), Z9
-	VPANDD     Z27, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 3136(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSRLD     $0x03, 1472(DX), Z10
-	VPANDD     Z27, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000008, R12
 
@@ -39730,10 +44035,10 @@ by4:
 	VBROADCASTSS     132(R10), Z14
 	VPMADDUBSW       Z14, Z5, Z14
 	VPADDW           Z14, Z13, Z13
-	VPMADDWD         Z22, Z10, Z10
-	VPMADDWD         Z22, Z11, Z11
-	VPMADDWD         Z22, Z12, Z12
-	VPMADDWD         Z22, Z13, Z13
+	VPMADDWD         Z29, Z10, Z10
+	VPMADDWD         Z29, Z11, Z11
+	VPMADDWD         Z29, Z12, Z12
+	VPMADDWD         Z29, Z13, Z13
 	VBROADCASTSS     16(R10), Z14
 	VPMADDUBSW       Z14, Z6, Z14
 	VBROADCASTSS     56(R10), Z15
@@ -39778,13 +44083,13 @@ by4:
 	VBROADCASTSS     148(R10), Z18
 	VPMADDUBSW       Z18, Z9, Z18
 	VPADDW           Z18, Z17, Z17
-	VPMADDWD         Z22, Z14, Z14
+	VPMADDWD         Z29, Z14, Z14
 	VPADDD           Z14, Z10, Z10
-	VPMADDWD         Z22, Z15, Z15
+	VPMADDWD         Z29, Z15, Z15
 	VPADDD           Z15, Z11, Z11
-	VPMADDWD         Z22, Z16, Z16
+	VPMADDWD         Z29, Z16, Z16
 	VPADDD           Z16, Z12, Z12
-	VPMADDWD         Z22, Z17, Z17
+	VPMADDWD         Z29, Z17, Z17
 	VPADDD           Z17, Z13, Z13
 	VCVTDQ2PS        Z10, Z10
 	VCVTDQ2PS        Z11, Z11
@@ -39832,7 +44137,7 @@ by1:
 	VBROADCASTSS     12(R10), Z11
 	VPMADDUBSW       Z11, Z5, Z11
 	VPADDW           Z11, Z10, Z10
-	VPMADDWD         Z22, Z10, Z10
+	VPMADDWD         Z29, Z10, Z10
 	VBROADCASTSS     16(R10), Z11
 	VPMADDUBSW       Z11, Z6, Z11
 	VBROADCASTSS     20(R10), Z12
@@ -39844,7 +44149,7 @@ by1:
 	VBROADCASTSS     28(R10), Z12
 	VPMADDUBSW       Z12, Z9, Z12
 	VPADDW           Z12, Z11, Z11
-	VPMADDWD         Z22, Z11, Z11
+	VPMADDWD         Z29, Z11, Z11
 	VPADDD           Z11, Z10, Z10
 	VCVTDQ2PS        Z10, Z10
 	VMULPS           Z0, Z10, Z10
@@ -39893,16 +44198,16 @@ above6:
 	RET
 
 constants:
-	VMOVUPS tableb7e5bdfa<>+0(SB), Z31
-	VMOVUPS table97bf3681<>+0(SB), Z30
-	VMOVUPS tableb5b57328<>+0(SB), Z29
-	VMOVUPS table5370da18<>+0(SB), Z28
-	VMOVUPS table0e0afa9d<>+0(SB), Z27
-	VMOVUPS table64776639<>+0(SB), Z26
-	VMOVUPS table872e827b<>+0(SB), Z25
-	VMOVUPS table74e6d2c3<>+0(SB), Z24
-	VMOVUPS table188479da<>+0(SB), Z23
-	VMOVUPS table21315b0f<>+0(SB), Z22
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table0e0afa9d<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS tableb7e5bdfa<>+0(SB), Z28
+	VMOVUPS table97bf3681<>+0(SB), Z27
+	VMOVUPS tableb5b57328<>+0(SB), Z26
+	VMOVUPS table64776639<>+0(SB), Z25
+	VMOVUPS table872e827b<>+0(SB), Z24
+	VMOVUPS table74e6d2c3<>+0(SB), Z23
+	VMOVUPS table188479da<>+0(SB), Z22
 	JMP     start
 
 // func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -39921,11 +44226,10 @@ TEXT ·stripVNNIQ5K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
 	VBROADCASTI64X4  48(BX), Z2
@@ -40030,41 +44334,42 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
 	VPANDD           64(DX), Z31, Z1
 	VPSLLD           $0x04, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSLLD           $0x04, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(AX*2)
 	VPANDD           192(DX), Z31, Z1
 	VPSLLD           $0x04, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
 	VPANDD           256(DX), Z31, Z1
 	VPSLLD           $0x04, 768(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           320(DX), Z31, Z1
 	VPSLLD           $0x04, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
+	PREFETCHT0       1024(SI)
 	VPANDD           384(DX), Z31, Z1
 	VPSLLD           $0x04, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           448(DX), Z31, Z1
 	VPSLLD           $0x04, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -40123,7 +44428,6 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 36(R10), Z3, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
-	PREFETCHT1       64(SI)(R11*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 512(DX), Z2
@@ -40131,20 +44435,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    40(R10), Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    44(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    48(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(DI)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 704(DX), Z3
@@ -40157,21 +44462,21 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    56(R10), Z1, Z2
-	PREFETCHT1       128(BX)(R11*1)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    60(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
 	VPSRLD           $0x04, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    64(R10), Z1, Z2
-	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x03, 960(DX), Z3
@@ -40244,41 +44549,42 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    80(R10), Z1, Z2
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)
 	VPANDD           1600(DX), Z31, Z1
 	VPSLLD           $0x02, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    84(R10), Z1, Z2
-	PREFETCHT1       192(BX)(R11*1)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPANDD           1664(DX), Z31, Z1
 	VPSLLD           $0x02, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    88(R10), Z1, Z2
+	PREFETCHT0       1024(R8)(AX*2)
 	VPANDD           1728(DX), Z31, Z1
 	VPSLLD           $0x02, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    92(R10), Z1, Z2
-	PREFETCHT1       192(SI)(R11*1)
 	VPANDD           1792(DX), Z31, Z1
 	VPSLLD           $0x02, 768(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    96(R10), Z1, Z2
-	PREFETCHT1       192(DI)(R11*1)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPANDD           1856(DX), Z31, Z1
 	VPSLLD           $0x02, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    100(R10), Z1, Z2
+	PREFETCHT0       1088(BX)
 	VPANDD           1920(DX), Z31, Z1
 	VPSLLD           $0x02, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    104(R10), Z1, Z2
-	PREFETCHT1       192(R8)(R11*1)
+	PREFETCHT0       1088(BX)(AX*1)
 	VPANDD           1984(DX), Z31, Z1
 	VPSLLD           $0x02, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -40296,7 +44602,6 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 116(R10), Z3, Z2
 	VFMADD231PS.BCST 112(R10), Z2, Z0
-	PREFETCHT1       256(BX)(R11*1)
 	VPSRLD           $0x04, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 512(DX), Z2
@@ -40304,20 +44609,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    120(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
 	VPSRLD           $0x04, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    124(R10), Z1, Z2
-	PREFETCHT1       256(SI)(R11*1)
+	PREFETCHT0       1088(BX)(CX*1)
 	VPSRLD           $0x04, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    128(R10), Z1, Z2
-	PREFETCHT1       256(DI)(R11*1)
+	PREFETCHT0       1088(SI)
 	VPSRLD           $0x04, 1728(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 704(DX), Z3
@@ -40330,21 +44636,21 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    136(R10), Z1, Z2
-	PREFETCHT1       256(R8)(R11*1)
+	PREFETCHT0       1088(SI)(AX*1)
 	VPSRLD           $0x04, 1856(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    140(R10), Z1, Z2
-	PREFETCHT1       320(BX)(R11*1)
+	PREFETCHT0       1088(SI)(AX*2)
 	VPSRLD           $0x04, 1920(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    144(R10), Z1, Z2
-	PREFETCHT1       320(SI)(R11*1)
+	PREFETCHT0       1088(SI)(CX*1)
 	VPSRLD           $0x04, 1984(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSLLD           $0x01, 960(DX), Z3
@@ -40416,35 +44722,36 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    160(R10), Z1, Z2
-	PREFETCHT1       320(DI)(R11*1)
+	PREFETCHT0       1088(DI)
 	VPANDD           2112(DX), Z31, Z1
 	VPANDD           576(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    164(R10), Z1, Z2
-	PREFETCHT1       320(R8)(R11*1)
+	PREFETCHT0       1088(DI)(AX*1)
 	VPANDD           2176(DX), Z31, Z1
 	VPANDD           640(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    168(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(AX*2)
 	VPANDD           2240(DX), Z31, Z1
 	VPANDD           704(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    172(R10), Z1, Z2
-	PREFETCHT1       384(BX)(R11*1)
 	VPANDD           2304(DX), Z31, Z1
 	VPANDD           768(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    176(R10), Z1, Z2
-	PREFETCHT1       384(SI)(R11*1)
+	PREFETCHT0       1088(DI)(CX*1)
 	VPANDD           2368(DX), Z31, Z1
 	VPANDD           832(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    180(R10), Z1, Z2
+	PREFETCHT0       1088(R8)
 	VPANDD           2432(DX), Z31, Z1
 	VPANDD           896(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    184(R10), Z1, Z2
-	PREFETCHT1       384(DI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*1)
 	VPANDD           2496(DX), Z31, Z1
 	VPANDD           960(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
@@ -40472,7 +44779,6 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 196(R10), Z3, Z2
 	VFMADD231PS.BCST 192(R10), Z2, Z0
-	PREFETCHT1       384(R8)(R11*1)
 	VPSRLD           $0x04, 2048(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 512(DX), Z2
@@ -40480,20 +44786,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    200(R10), Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
 	VPSRLD           $0x04, 2112(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    204(R10), Z1, Z2
-	PREFETCHT1       448(BX)(R11*1)
+	PREFETCHT0       1088(R8)(CX*1)
 	VPSRLD           $0x04, 2176(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    208(R10), Z1, Z2
-	PREFETCHT1       448(SI)(R11*1)
+	PREFETCHT0       1152(BX)
 	VPSRLD           $0x04, 2240(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 704(DX), Z3
@@ -40506,21 +44813,21 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    216(R10), Z1, Z2
-	PREFETCHT1       448(DI)(R11*1)
+	PREFETCHT0       1152(BX)(AX*1)
 	VPSRLD           $0x04, 2368(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    220(R10), Z1, Z2
-	PREFETCHT1       448(R8)(R11*1)
+	PREFETCHT0       1152(BX)(AX*2)
 	VPSRLD           $0x04, 2432(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    224(R10), Z1, Z2
-	PREFETCHT1       512(BX)(R11*1)
+	PREFETCHT0       1152(BX)(CX*1)
 	VPSRLD           $0x04, 2496(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x01, 960(DX), Z3
@@ -40593,41 +44900,42 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    240(R10), Z1, Z2
-	PREFETCHT1       512(SI)(R11*1)
+	PREFETCHT0       1152(SI)
 	VPANDD           2752(DX), Z31, Z1
 	VPSRLD           $0x02, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    244(R10), Z1, Z2
-	PREFETCHT1       512(DI)(R11*1)
+	PREFETCHT0       1152(SI)(AX*1)
 	VPANDD           2816(DX), Z31, Z1
 	VPSRLD           $0x02, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    248(R10), Z1, Z2
+	PREFETCHT0       1152(SI)(AX*2)
 	VPANDD           2880(DX), Z31, Z1
 	VPSRLD           $0x02, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    252(R10), Z1, Z2
-	PREFETCHT1       512(R8)(R11*1)
 	VPANDD           2944(DX), Z31, Z1
 	VPSRLD           $0x02, 768(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    256(R10), Z1, Z2
-	PREFETCHT1       576(BX)(R11*1)
+	PREFETCHT0       1152(SI)(CX*1)
 	VPANDD           3008(DX), Z31, Z1
 	VPSRLD           $0x02, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    260(R10), Z1, Z2
+	PREFETCHT0       1152(DI)
 	VPANDD           3072(DX), Z31, Z1
 	VPSRLD           $0x02, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    264(R10), Z1, Z2
-	PREFETCHT1       576(SI)(R11*1)
+	PREFETCHT0       1152(DI)(AX*1)
 	VPANDD           3136(DX), Z31, Z1
 	VPSRLD           $0x02, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -40645,7 +44953,6 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 276(R10), Z3, Z2
 	VFMADD231PS.BCST 272(R10), Z2, Z0
-	PREFETCHT1       576(DI)(R11*1)
 	VPSRLD           $0x04, 2688(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 512(DX), Z2
@@ -40653,20 +44960,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    280(R10), Z1, Z2
+	PREFETCHT0       1152(DI)(AX*2)
 	VPSRLD           $0x04, 2752(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    284(R10), Z1, Z2
-	PREFETCHT1       576(R8)(R11*1)
+	PREFETCHT0       1152(DI)(CX*1)
 	VPSRLD           $0x04, 2816(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    288(R10), Z1, Z2
-	PREFETCHT1       640(BX)(R11*1)
+	PREFETCHT0       1152(R8)
 	VPSRLD           $0x04, 2880(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 704(DX), Z3
@@ -40679,21 +44987,21 @@ single:
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    296(R10), Z1, Z2
-	PREFETCHT1       640(SI)(R11*1)
+	PREFETCHT0       1152(R8)(AX*1)
 	VPSRLD           $0x04, 3008(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    300(R10), Z1, Z2
-	PREFETCHT1       640(DI)(R11*1)
+	PREFETCHT0       1152(R8)(AX*2)
 	VPSRLD           $0x04, 3072(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    304(R10), Z1, Z2
-	PREFETCHT1       640(R8)(R11*1)
+	PREFETCHT0       1152(R8)(CX*1)
 	VPSRLD           $0x04, 3136(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x03, 960(DX), Z3
@@ -40713,14 +45021,14 @@ single:
 	VFMADD231PS.BCST 316(R10), Z3, Z2
 	VFMADD231PS.BCST 312(R10), Z2, Z0
 	LEAQ             320(R10), R10
-	ADDQ             $0x00000210, R11
 	ADDQ             $0x000000b0, BX
 	ADDQ             $0x000000b0, SI
 	ADDQ             $0x000000b0, DI
 	ADDQ             $0x000000b0, R8
 	SUBQ             $0x00000100, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -41613,11 +45921,10 @@ TEXT ·stripAVXVNNIQ5K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
 	VBROADCASTI128 48(BX), Y1
@@ -41717,7 +46024,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        320(DX), Y3
@@ -41742,7 +46049,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        160(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        416(DX), Y3
@@ -41759,6 +46066,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        224(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -41820,7 +46128,6 @@ single:
 	VFMADD231PS    Y1, Y3, Y2
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     64(BX)(R9*1)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -41840,6 +46147,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   44(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -41849,7 +46157,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   48(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -41868,6 +46175,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   56(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        160(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -41877,7 +46185,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   60(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        192(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -41887,6 +46194,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   64(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -41959,7 +46267,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   80(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
 	VMOVUPS        800(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        288(DX), Y3
@@ -41968,6 +46275,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   84(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        832(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        320(DX), Y3
@@ -41984,7 +46292,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   92(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(BX)(R9*1)
 	VMOVUPS        896(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        384(DX), Y3
@@ -41993,6 +46300,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   96(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        928(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        416(DX), Y3
@@ -42009,7 +46317,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   104(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(SI)(R9*1)
+	PREFETCHT0     1088(BX)
 	VMOVUPS        992(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -42051,7 +46359,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   124(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        832(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42079,7 +46387,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   136(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(SI)(R9*1)
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        928(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42098,7 +46406,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   144(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        992(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42177,7 +46485,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   164(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)
 	VMOVUPS        1088(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        320(DX), Y3
@@ -42199,7 +46507,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   176(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        1184(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        416(DX), Y3
@@ -42214,6 +46522,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   184(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        1248(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -42250,7 +46559,6 @@ single:
 	VFMADD231PS    Y1, Y3, Y2
 	VBROADCASTSS   192(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     384(SI)(R9*1)
 	VMOVUPS        1024(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42270,6 +46578,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   204(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        1088(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42279,7 +46588,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   208(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     448(BX)(R9*1)
 	VMOVUPS        1120(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42298,6 +46606,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   216(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)
 	VMOVUPS        1184(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42307,7 +46616,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   220(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     448(SI)(R9*1)
 	VMOVUPS        1216(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42317,6 +46625,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   224(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*1)
 	VMOVUPS        1248(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42389,7 +46698,6 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   240(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(BX)(R9*1)
 	VMOVUPS        1376(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        288(DX), Y3
@@ -42398,6 +46706,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   244(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*2)
 	VMOVUPS        1408(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        320(DX), Y3
@@ -42414,7 +46723,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   252(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(SI)(R9*1)
 	VMOVUPS        1472(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        384(DX), Y3
@@ -42423,6 +46731,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   256(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(CX*1)
 	VMOVUPS        1504(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        416(DX), Y3
@@ -42439,7 +46748,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   264(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     576(BX)(R9*1)
+	PREFETCHT0     1152(SI)
 	VMOVUPS        1568(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -42481,7 +46790,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   284(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     576(SI)(R9*1)
+	PREFETCHT0     1152(SI)(AX*1)
 	VMOVUPS        1408(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42509,7 +46818,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   296(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     640(BX)(R9*1)
+	PREFETCHT0     1152(SI)(AX*2)
 	VMOVUPS        1504(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42528,7 +46837,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   304(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     640(SI)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VMOVUPS        1568(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -42553,12 +46862,12 @@ single:
 	VBROADCASTSS   312(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           320(R8), R8
-	ADDQ           $0x00000210, R9
 	ADDQ           $0x000000b0, BX
 	ADDQ           $0x000000b0, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -44114,8 +48423,7 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 	VMOVUPS table188479da<>+0(SB), Y3
@@ -44208,6 +48516,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   (R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1024(BX)
 	VPAND          32(DX), Y2, Y4
 	VMOVUPS        288(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44217,7 +48526,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     (BX)(R9*1)
 	VPAND          64(DX), Y2, Y4
 	VMOVUPS        320(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44225,6 +48533,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   8(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          96(DX), Y2, Y4
 	VMOVUPS        352(DX), Y7
 	VPSLLD         $0x04, Y7, Y7
@@ -44293,7 +48602,6 @@ single:
 	VMULPS         Y4, Y5, Y5
 	VBROADCASTSS   16(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     (SI)(R9*1)
 	VPAND          128(DX), Y2, Y4
 	VMOVUPS        384(DX), Y5
 	VPSLLD         $0x04, Y5, Y5
@@ -44301,6 +48609,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   24(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          160(DX), Y2, Y4
 	VMOVUPS        416(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44310,7 +48619,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     64(BX)(R9*1)
 	VPAND          192(DX), Y2, Y4
 	VMOVUPS        448(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44318,6 +48626,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   32(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          224(DX), Y2, Y4
 	VMOVUPS        480(DX), Y7
 	VPSLLD         $0x04, Y7, Y7
@@ -44386,7 +48695,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   48(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)
 	VPAND          832(DX), Y2, Y4
 	VMOVUPS        288(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -44403,7 +48712,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   56(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     128(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VPAND          896(DX), Y2, Y4
 	VMOVUPS        352(DX), Y7
 	VPSLLD         $0x02, Y7, Y7
@@ -44432,7 +48741,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   72(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*2)
 	VPAND          960(DX), Y2, Y4
 	VMOVUPS        416(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -44449,7 +48758,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   80(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     192(BX)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VPAND          1024(DX), Y2, Y4
 	VMOVUPS        480(DX), Y7
 	VPSLLD         $0x02, Y7, Y7
@@ -44477,6 +48786,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   96(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1088(BX)
 	VMOVUPS        32(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44486,7 +48796,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        64(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44494,6 +48803,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   104(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        96(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44515,7 +48825,6 @@ single:
 	VMULPS         Y4, Y5, Y5
 	VBROADCASTSS   112(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     256(BX)(R9*1)
 	VMOVUPS        128(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44523,6 +48832,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   120(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        160(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44532,7 +48842,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        192(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44540,6 +48849,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   128(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        224(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44570,7 +48880,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   144(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(SI)
 	VMOVUPS        832(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44591,7 +48901,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   152(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        896(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44624,7 +48934,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   168(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        960(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44645,7 +48955,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   176(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     384(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        1024(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44755,6 +49065,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   192(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1152(BX)
 	VPAND          1088(DX), Y2, Y4
 	VMOVUPS        1344(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44764,7 +49075,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     448(BX)(R9*1)
 	VPAND          1120(DX), Y2, Y4
 	VMOVUPS        1376(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44772,6 +49082,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   200(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1152(BX)(AX*1)
 	VPAND          1152(DX), Y2, Y4
 	VMOVUPS        1408(DX), Y7
 	VPSLLD         $0x04, Y7, Y7
@@ -44793,7 +49104,6 @@ single:
 	VMULPS         Y4, Y5, Y5
 	VBROADCASTSS   208(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     448(SI)(R9*1)
 	VPAND          1184(DX), Y2, Y4
 	VMOVUPS        1440(DX), Y5
 	VPSLLD         $0x04, Y5, Y5
@@ -44801,6 +49111,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   216(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1152(BX)(AX*2)
 	VPAND          1216(DX), Y2, Y4
 	VMOVUPS        1472(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44810,7 +49121,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     512(BX)(R9*1)
 	VPAND          1248(DX), Y2, Y4
 	VMOVUPS        1504(DX), Y6
 	VPSLLD         $0x04, Y6, Y6
@@ -44818,6 +49128,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   224(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1152(BX)(CX*1)
 	VPAND          1280(DX), Y2, Y4
 	VMOVUPS        1536(DX), Y7
 	VPSLLD         $0x04, Y7, Y7
@@ -44886,7 +49197,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   240(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     512(SI)(R9*1)
+	PREFETCHT0     1152(SI)
 	VPAND          1600(DX), Y2, Y4
 	VMOVUPS        1344(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -44903,7 +49214,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   248(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     576(BX)(R9*1)
+	PREFETCHT0     1152(SI)(AX*1)
 	VPAND          1664(DX), Y2, Y4
 	VMOVUPS        1408(DX), Y7
 	VPSLLD         $0x02, Y7, Y7
@@ -44932,7 +49243,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   264(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     576(SI)(R9*1)
+	PREFETCHT0     1152(SI)(AX*2)
 	VPAND          1728(DX), Y2, Y4
 	VMOVUPS        1472(DX), Y6
 	VPSLLD         $0x02, Y6, Y6
@@ -44949,7 +49260,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   272(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     640(BX)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VPAND          1792(DX), Y2, Y4
 	VMOVUPS        1536(DX), Y7
 	VPSLLD         $0x02, Y7, Y7
@@ -44977,6 +49288,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   288(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1216(BX)
 	VMOVUPS        1088(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44986,7 +49298,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     640(SI)(R9*1)
 	VMOVUPS        1120(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -44994,6 +49305,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   296(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1216(BX)(AX*1)
 	VMOVUPS        1152(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45015,7 +49327,6 @@ single:
 	VMULPS         Y4, Y5, Y5
 	VBROADCASTSS   304(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
-	PREFETCHT1     704(BX)(R9*1)
 	VMOVUPS        1184(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45023,6 +49334,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   312(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
+	PREFETCHT0     1216(BX)(AX*2)
 	VMOVUPS        1216(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45032,7 +49344,6 @@ single:
 	VPMADDUBSW     Y6, Y4, Y6
 	VPADDW         Y6, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
-	PREFETCHT1     704(SI)(R9*1)
 	VMOVUPS        1248(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45040,6 +49351,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   320(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
+	PREFETCHT0     1216(BX)(CX*1)
 	VMOVUPS        1280(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45070,7 +49382,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   336(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     768(BX)(R9*1)
+	PREFETCHT0     1216(SI)
 	VMOVUPS        1600(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45091,7 +49403,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   344(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     768(SI)(R9*1)
+	PREFETCHT0     1216(SI)(AX*1)
 	VMOVUPS        1664(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45124,7 +49436,7 @@ single:
 	VPOR           Y5, Y4, Y4
 	VBROADCASTSS   360(R8), Y5
 	VPMADDUBSW     Y5, Y4, Y5
-	PREFETCHT1     832(BX)(R9*1)
+	PREFETCHT0     1216(SI)(AX*2)
 	VMOVUPS        1728(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45145,7 +49457,7 @@ single:
 	VPOR           Y6, Y4, Y4
 	VBROADCASTSS   368(R8), Y6
 	VPMADDUBSW     Y6, Y4, Y6
-	PREFETCHT1     832(SI)(R9*1)
+	PREFETCHT0     1216(SI)(CX*1)
 	VMOVUPS        1792(DX), Y4
 	VPSRLD         $0x04, Y4, Y4
 	VPAND          Y2, Y4, Y4
@@ -45169,12 +49481,12 @@ single:
 	VBROADCASTSS   376(R8), Y4
 	VFMADD231PS    Y4, Y5, Y0
 	LEAQ           384(R8), R8
-	ADDQ           $0x00000276, R9
 	ADDQ           $0x000000d2, BX
 	ADDQ           $0x000000d2, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -46368,7 +50680,7 @@ constants:
 	JMP group
 
 // func stripWideQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ6K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -46383,6 +50695,1046 @@ TEXT ·stripWideQ6K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	VBROADCASTI64X4  (BX), Z2
+	VINSERTI64X4     $0x01, (SI), Z2, Z2
+	VBROADCASTI64X4  (DI), Z3
+	VINSERTI64X4     $0x01, (R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  (BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, (SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  (DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, (R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  (BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, (SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  (DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, (R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  (BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, (SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  (DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, (R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, (DX)
+	VMOVUPS          Z7, 64(DX)
+	VMOVUPS          Z9, 128(DX)
+	VMOVUPS          Z5, 192(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 256(DX)
+	VMOVUPS          Z8, 320(DX)
+	VMOVUPS          Z1, 384(DX)
+	VMOVUPS          Z6, 448(DX)
+	VPANDD           (DX), Z31, Z1
+	VBROADCASTI64X4  128(BX), Z3
+	VINSERTI64X4     $0x01, 128(SI), Z3, Z3
+	VBROADCASTI64X4  128(DI), Z4
+	VINSERTI64X4     $0x01, 128(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  128(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 128(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  128(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 128(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  128(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 128(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  128(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 128(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  128(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 128(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  128(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 128(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z11, Z10, Z4
+	VPUNPCKHQDQ      Z11, Z10, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z10
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 512(DX)
+	VMOVUPS          Z8, 576(DX)
+	VMOVUPS          Z10, 640(DX)
+	VMOVUPS          Z6, 704(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z7
+	VPUNPCKLQDQ      Z4, Z2, Z5
+	VPUNPCKHQDQ      Z4, Z2, Z9
+	VPUNPCKLQDQ      Z7, Z3, Z2
+	VPUNPCKHQDQ      Z7, Z3, Z7
+	VMOVUPS          Z5, 768(DX)
+	VMOVUPS          Z9, 832(DX)
+	VMOVUPS          Z2, 896(DX)
+	VMOVUPS          Z7, 960(DX)
+	VPSLLD           $0x04, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     (R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(BX)(AX*1)
+	VPANDD           64(DX), Z31, Z1
+	VPSLLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	VPANDD           128(DX), Z31, Z1
+	VPSLLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VPSLLD           $0x04, 704(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     12(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VBROADCASTI32X4  192(BX), Z1
+	VINSERTI32X4     $0x01, 192(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 192(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 192(R8), Z1, Z1
+	VBROADCASTI32X4  192(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 192(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 192(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 192(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  192(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 192(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 192(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 192(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  192(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 192(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 192(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 192(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 1024(DX)
+	VMOVUPS          Z5, 1088(DX)
+	VMOVUPS          Z6, 1152(DX)
+	VMOVUPS          Z4, 1216(DX)
+	VPSLLD           $0x18, 1024(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VBROADCASTI32X4  194(BX), Z3
+	VINSERTI32X4     $0x01, 194(SI), Z3, Z3
+	VINSERTI32X4     $0x02, 194(DI), Z3, Z3
+	VINSERTI32X4     $0x03, 194(R8), Z3, Z3
+	VBROADCASTI32X4  194(BX)(AX*1), Z4
+	VINSERTI32X4     $0x01, 194(SI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 194(DI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 194(R8)(AX*1), Z4, Z4
+	VBROADCASTI32X4  194(BX)(AX*2), Z5
+	VINSERTI32X4     $0x01, 194(SI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x02, 194(DI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x03, 194(R8)(AX*2), Z5, Z5
+	VBROADCASTI32X4  194(BX)(CX*1), Z6
+	VINSERTI32X4     $0x01, 194(SI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x02, 194(DI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x03, 194(R8)(CX*1), Z6, Z6
+	VPUNPCKLDQ       Z4, Z3, Z7
+	VPUNPCKLDQ       Z6, Z5, Z8
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKHDQ       Z6, Z5, Z5
+	VPUNPCKLQDQ      Z8, Z7, Z4
+	VPUNPCKHQDQ      Z8, Z7, Z6
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VPUNPCKHQDQ      Z5, Z3, Z5
+	VMOVUPS          Z4, 1280(DX)
+	VMOVUPS          Z6, 1344(DX)
+	VMOVUPS          Z7, 1408(DX)
+	VMOVUPS          Z5, 1472(DX)
+	VPSRLD           $0x10, 1472(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1536(DX)
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      20(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 16(R10), Z2, Z0
+	PREFETCHT0       1024(SI)
+	VPANDD           256(DX), Z31, Z1
+	VPSLLD           $0x04, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     24(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           320(DX), Z31, Z1
+	VPSLLD           $0x04, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	VPANDD           384(DX), Z31, Z1
+	VPSLLD           $0x04, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     32(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           448(DX), Z31, Z1
+	VPSLLD           $0x04, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     36(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x10, 1024(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      44(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 40(R10), Z2, Z0
+	PREFETCHT0       1024(DI)
+	VBROADCASTI64X4  32(BX), Z2
+	VINSERTI64X4     $0x01, 32(SI), Z2, Z2
+	VBROADCASTI64X4  32(DI), Z3
+	VINSERTI64X4     $0x01, 32(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  32(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 32(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  32(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 32(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  32(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 32(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  32(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 32(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  32(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 32(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  32(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 32(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 1600(DX)
+	VMOVUPS          Z7, 1664(DX)
+	VMOVUPS          Z9, 1728(DX)
+	VMOVUPS          Z5, 1792(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 1856(DX)
+	VMOVUPS          Z8, 1920(DX)
+	VMOVUPS          Z1, 1984(DX)
+	VMOVUPS          Z6, 2048(DX)
+	VPANDD           1600(DX), Z31, Z1
+	VPSLLD           $0x02, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     48(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(DI)(AX*1)
+	VPANDD           1664(DX), Z31, Z1
+	VPSLLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     52(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	VPANDD           1728(DX), Z31, Z1
+	VPSLLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     56(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(DI)(CX*1)
+	VPANDD           1792(DX), Z31, Z1
+	VPSLLD           $0x02, 704(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     60(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x08, 1024(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      68(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 64(R10), Z2, Z0
+	PREFETCHT0       1024(R8)
+	VPANDD           1856(DX), Z31, Z1
+	VPSLLD           $0x02, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     72(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1024(R8)(AX*1)
+	VPANDD           1920(DX), Z31, Z1
+	VPSLLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     76(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	VPANDD           1984(DX), Z31, Z1
+	VPSLLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     80(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1024(R8)(CX*1)
+	VPANDD           2048(DX), Z31, Z1
+	VPSLLD           $0x02, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     84(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1024(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      92(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 88(R10), Z2, Z0
+	PREFETCHT0       1088(BX)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           512(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     96(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(BX)(AX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           576(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     100(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(BX)(AX*2)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           640(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     104(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1088(BX)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           704(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     108(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x18, 1088(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      116(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 112(R10), Z2, Z0
+	PREFETCHT0       1088(SI)
+	VPSRLD           $0x04, 256(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           768(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     120(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(SI)(AX*1)
+	VPSRLD           $0x04, 320(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           832(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     124(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*2)
+	VPSRLD           $0x04, 384(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           896(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     128(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1088(SI)(CX*1)
+	VPSRLD           $0x04, 448(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           960(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     132(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x10, 1088(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      140(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 136(R10), Z2, Z0
+	PREFETCHT0       1088(DI)
+	VPSRLD           $0x04, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     144(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(DI)(AX*1)
+	VPSRLD           $0x04, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     148(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*2)
+	VPSRLD           $0x04, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     152(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1088(DI)(CX*1)
+	VPSRLD           $0x04, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 704(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     156(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x08, 1088(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      164(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 160(R10), Z2, Z0
+	PREFETCHT0       1088(R8)
+	VPSRLD           $0x04, 1856(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 768(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     168(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1088(R8)(AX*1)
+	VPSRLD           $0x04, 1920(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     172(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(R8)(AX*2)
+	VPSRLD           $0x04, 1984(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     176(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1088(R8)(CX*1)
+	VPSRLD           $0x04, 2048(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 960(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     180(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1088(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      188(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 184(R10), Z2, Z0
+	PREFETCHT0       1152(BX)
+	VBROADCASTI64X4  64(BX), Z2
+	VINSERTI64X4     $0x01, 64(SI), Z2, Z2
+	VBROADCASTI64X4  64(DI), Z3
+	VINSERTI64X4     $0x01, 64(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  64(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 64(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  64(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 64(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  64(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 64(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  64(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 64(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  64(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 64(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  64(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 64(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 2112(DX)
+	VMOVUPS          Z7, 2176(DX)
+	VMOVUPS          Z9, 2240(DX)
+	VMOVUPS          Z5, 2304(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 2368(DX)
+	VMOVUPS          Z8, 2432(DX)
+	VMOVUPS          Z1, 2496(DX)
+	VMOVUPS          Z6, 2560(DX)
+	VPANDD           2112(DX), Z31, Z1
+	VBROADCASTI64X4  160(BX), Z3
+	VINSERTI64X4     $0x01, 160(SI), Z3, Z3
+	VBROADCASTI64X4  160(DI), Z4
+	VINSERTI64X4     $0x01, 160(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  160(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 160(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  160(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 160(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  160(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 160(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  160(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 160(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  160(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 160(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  160(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 160(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z11, Z10, Z4
+	VPUNPCKHQDQ      Z11, Z10, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z10
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 2624(DX)
+	VMOVUPS          Z8, 2688(DX)
+	VMOVUPS          Z10, 2752(DX)
+	VMOVUPS          Z6, 2816(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z7
+	VPUNPCKLQDQ      Z4, Z2, Z5
+	VPUNPCKHQDQ      Z4, Z2, Z9
+	VPUNPCKLQDQ      Z7, Z3, Z2
+	VPUNPCKHQDQ      Z7, Z3, Z7
+	VMOVUPS          Z5, 2880(DX)
+	VMOVUPS          Z9, 2944(DX)
+	VMOVUPS          Z2, 3008(DX)
+	VMOVUPS          Z7, 3072(DX)
+	VPSLLD           $0x04, 2624(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     192(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(BX)(AX*1)
+	VPANDD           2176(DX), Z31, Z1
+	VPSLLD           $0x04, 2688(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     196(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1152(BX)(AX*2)
+	VPANDD           2240(DX), Z31, Z1
+	VPSLLD           $0x04, 2752(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     200(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(BX)(CX*1)
+	VPANDD           2304(DX), Z31, Z1
+	VPSLLD           $0x04, 2816(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     204(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x18, 1152(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      212(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 208(R10), Z2, Z0
+	PREFETCHT0       1152(SI)
+	VPANDD           2368(DX), Z31, Z1
+	VPSLLD           $0x04, 2880(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     216(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(SI)(AX*1)
+	VPANDD           2432(DX), Z31, Z1
+	VPSLLD           $0x04, 2944(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     220(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*2)
+	VPANDD           2496(DX), Z31, Z1
+	VPSLLD           $0x04, 3008(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     224(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(SI)(CX*1)
+	VPANDD           2560(DX), Z31, Z1
+	VPSLLD           $0x04, 3072(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     228(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x10, 1152(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      236(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 232(R10), Z2, Z0
+	PREFETCHT0       1152(DI)
+	VBROADCASTI64X4  96(BX), Z2
+	VINSERTI64X4     $0x01, 96(SI), Z2, Z2
+	VBROADCASTI64X4  96(DI), Z3
+	VINSERTI64X4     $0x01, 96(R8), Z3, Z3
+	VSHUFI32X4       $0x88, Z3, Z2, Z1
+	VSHUFI32X4       $0xdd, Z3, Z2, Z2
+	VBROADCASTI64X4  96(BX)(AX*1), Z4
+	VINSERTI64X4     $0x01, 96(SI)(AX*1), Z4, Z4
+	VBROADCASTI64X4  96(DI)(AX*1), Z5
+	VINSERTI64X4     $0x01, 96(R8)(AX*1), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  96(BX)(AX*2), Z6
+	VINSERTI64X4     $0x01, 96(SI)(AX*2), Z6, Z6
+	VBROADCASTI64X4  96(DI)(AX*2), Z7
+	VINSERTI64X4     $0x01, 96(R8)(AX*2), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  96(BX)(CX*1), Z8
+	VINSERTI64X4     $0x01, 96(SI)(CX*1), Z8, Z8
+	VBROADCASTI64X4  96(DI)(CX*1), Z9
+	VINSERTI64X4     $0x01, 96(R8)(CX*1), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VPUNPCKLDQ       Z3, Z1, Z9
+	VPUNPCKLDQ       Z7, Z5, Z10
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z7, Z5, Z5
+	VPUNPCKLQDQ      Z10, Z9, Z3
+	VPUNPCKHQDQ      Z10, Z9, Z7
+	VPUNPCKLQDQ      Z5, Z1, Z9
+	VPUNPCKHQDQ      Z5, Z1, Z5
+	VMOVUPS          Z3, 3136(DX)
+	VMOVUPS          Z7, 3200(DX)
+	VMOVUPS          Z9, 3264(DX)
+	VMOVUPS          Z5, 3328(DX)
+	VPUNPCKLDQ       Z4, Z2, Z1
+	VPUNPCKLDQ       Z8, Z6, Z3
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z6
+	VPUNPCKLQDQ      Z3, Z1, Z4
+	VPUNPCKHQDQ      Z3, Z1, Z8
+	VPUNPCKLQDQ      Z6, Z2, Z1
+	VPUNPCKHQDQ      Z6, Z2, Z6
+	VMOVUPS          Z4, 3392(DX)
+	VMOVUPS          Z8, 3456(DX)
+	VMOVUPS          Z1, 3520(DX)
+	VMOVUPS          Z6, 3584(DX)
+	VPANDD           3136(DX), Z31, Z1
+	VPSLLD           $0x02, 2624(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     240(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(DI)(AX*1)
+	VPANDD           3200(DX), Z31, Z1
+	VPSLLD           $0x02, 2688(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     244(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1152(DI)(AX*2)
+	VPANDD           3264(DX), Z31, Z1
+	VPSLLD           $0x02, 2752(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     248(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(DI)(CX*1)
+	VPANDD           3328(DX), Z31, Z1
+	VPSLLD           $0x02, 2816(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     252(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x08, 1152(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      260(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 256(R10), Z2, Z0
+	PREFETCHT0       1152(R8)
+	VPANDD           3392(DX), Z31, Z1
+	VPSLLD           $0x02, 2880(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     264(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1152(R8)(AX*1)
+	VPANDD           3456(DX), Z31, Z1
+	VPSLLD           $0x02, 2944(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     268(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1152(R8)(AX*2)
+	VPANDD           3520(DX), Z31, Z1
+	VPSLLD           $0x02, 3008(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     272(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1152(R8)(CX*1)
+	VPANDD           3584(DX), Z31, Z1
+	VPSLLD           $0x02, 3072(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     276(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1152(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      284(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 280(R10), Z2, Z0
+	PREFETCHT0       1216(BX)
+	VPSRLD           $0x04, 2112(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           2624(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     288(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1216(BX)(AX*1)
+	VPSRLD           $0x04, 2176(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           2688(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     292(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1216(BX)(AX*2)
+	VPSRLD           $0x04, 2240(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           2752(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     296(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1216(BX)(CX*1)
+	VPSRLD           $0x04, 2304(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           2816(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     300(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x18, 1216(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      308(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 304(R10), Z2, Z0
+	PREFETCHT0       1216(SI)
+	VPSRLD           $0x04, 2368(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           2880(DX), Z30, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     312(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1216(SI)(AX*1)
+	VPSRLD           $0x04, 2432(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           2944(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     316(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1216(SI)(AX*2)
+	VPSRLD           $0x04, 2496(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           3008(DX), Z30, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     320(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1216(SI)(CX*1)
+	VPSRLD           $0x04, 2560(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPANDD           3072(DX), Z30, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     324(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x10, 1216(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      332(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 328(R10), Z2, Z0
+	PREFETCHT0       1216(DI)
+	VPSRLD           $0x04, 3136(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 2624(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     336(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1216(DI)(AX*1)
+	VPSRLD           $0x04, 3200(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 2688(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     340(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1216(DI)(AX*2)
+	VPSRLD           $0x04, 3264(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 2752(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     344(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1216(DI)(CX*1)
+	VPSRLD           $0x04, 3328(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 2816(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     348(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSLLD           $0x08, 1216(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      356(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 352(R10), Z2, Z0
+	PREFETCHT0       1216(R8)
+	VPSRLD           $0x04, 3392(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 2880(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPORD            Z2, Z1, Z1
+	VBROADCASTSS     360(R10), Z2
+	VPMADDUBSW       Z2, Z1, Z2
+	PREFETCHT0       1216(R8)(AX*1)
+	VPSRLD           $0x04, 3456(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 2944(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     364(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	VPADDW           Z3, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1216(R8)(AX*2)
+	VPSRLD           $0x04, 3520(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 3008(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VBROADCASTSS     368(R10), Z3
+	VPMADDUBSW       Z3, Z1, Z3
+	PREFETCHT0       1216(R8)(CX*1)
+	VPSRLD           $0x04, 3584(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSRLD           $0x02, 3072(DX), Z4
+	VPANDD           Z30, Z4, Z4
+	VPORD            Z4, Z1, Z1
+	VBROADCASTSS     372(R10), Z4
+	VPMADDUBSW       Z4, Z1, Z4
+	VPADDW           Z4, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VMOVUPS          1216(DX), Z1
+	VPSRAD           $0x18, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           1536(DX), Z1, Z1
+	VPADDD.BCST      380(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 376(R10), Z2, Z0
+	LEAQ             384(R10), R10
+	ADDQ             $0x000000d2, BX
+	ADDQ             $0x000000d2, SI
+	ADDQ             $0x000000d2, DI
+	ADDQ             $0x000000d2, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -46450,7 +51802,7 @@ block:
 	VMOVUPS         Z5, 384(DX)
 	VMOVUPS         Z3, 448(DX)
 	VPSRLD          $0x10, 448(DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 512(DX)
@@ -46504,7 +51856,7 @@ block:
 	VMOVUPS         Z8, 896(DX)
 	VMOVUPS         Z1, 960(DX)
 	VMOVUPS         Z6, 1024(DX)
-	VPANDD          576(DX), Z30, Z1
+	VPANDD          576(DX), Z31, Z1
 	VBROADCASTI64X4 128(BX), Z3
 	VINSERTI64X4    $0x01, 128(SI), Z3, Z3
 	VBROADCASTI64X4 128(DI), Z4
@@ -46554,19 +51906,19 @@ block:
 	VMOVUPS         Z2, 1472(DX)
 	VMOVUPS         Z7, 1536(DX)
 	VPSLLD          $0x04, 1088(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          640(DX), Z30, Z2
+	VPANDD          640(DX), Z31, Z2
 	VPSLLD          $0x04, 1152(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          704(DX), Z30, Z3
+	VPANDD          704(DX), Z31, Z3
 	VPSLLD          $0x04, 1216(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          768(DX), Z30, Z4
+	VPANDD          768(DX), Z31, Z4
 	VPSLLD          $0x04, 1280(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000001, R12
 	JMP             rows
@@ -46580,21 +51932,21 @@ group1:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     832(DX), Z30, Z1
+	VPANDD     832(DX), Z31, Z1
 	VPSLLD     $0x04, 1344(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     896(DX), Z30, Z2
+	VPANDD     896(DX), Z31, Z2
 	VPSLLD     $0x04, 1408(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     960(DX), Z30, Z3
+	VPANDD     960(DX), Z31, Z3
 	VPSLLD     $0x04, 1472(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     1024(DX), Z30, Z4
+	VPANDD     1024(DX), Z31, Z4
 	VPSLLD     $0x04, 1536(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000002, R12
 	JMP        rows
@@ -46656,21 +52008,21 @@ group2:
 	VMOVUPS         Z8, 1920(DX)
 	VMOVUPS         Z1, 1984(DX)
 	VMOVUPS         Z6, 2048(DX)
-	VPANDD          1600(DX), Z30, Z1
+	VPANDD          1600(DX), Z31, Z1
 	VPSLLD          $0x02, 1088(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          1664(DX), Z30, Z2
+	VPANDD          1664(DX), Z31, Z2
 	VPSLLD          $0x02, 1152(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1728(DX), Z30, Z3
+	VPANDD          1728(DX), Z31, Z3
 	VPSLLD          $0x02, 1216(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          1792(DX), Z30, Z4
+	VPANDD          1792(DX), Z31, Z4
 	VPSLLD          $0x02, 1280(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000003, R12
 	JMP             rows
@@ -46685,21 +52037,21 @@ group3:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     1856(DX), Z30, Z1
+	VPANDD     1856(DX), Z31, Z1
 	VPSLLD     $0x02, 1344(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     1920(DX), Z30, Z2
+	VPANDD     1920(DX), Z31, Z2
 	VPSLLD     $0x02, 1408(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     1984(DX), Z30, Z3
+	VPANDD     1984(DX), Z31, Z3
 	VPSLLD     $0x02, 1472(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     2048(DX), Z30, Z4
+	VPANDD     2048(DX), Z31, Z4
 	VPSLLD     $0x02, 1536(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000004, R12
 	JMP        rows
@@ -46714,20 +52066,20 @@ group4:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 576(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     1088(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     1088(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 640(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     1152(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     1152(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 704(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     1216(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     1216(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 768(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     1280(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1280(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000005, R12
 	JMP        rows
@@ -46742,20 +52094,20 @@ group5:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 832(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     1344(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     1344(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 896(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     1408(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     1408(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 960(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     1472(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     1472(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1024(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     1536(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1536(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000006, R12
 	JMP        rows
@@ -46770,24 +52122,24 @@ group6:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1600(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 1088(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1664(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1152(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1728(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1216(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1792(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1280(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000007, R12
 	JMP        rows
@@ -46803,24 +52155,24 @@ group7:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1856(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 1344(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1920(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1408(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1984(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1472(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2048(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1536(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000008, R12
 	JMP        rows
@@ -46882,7 +52234,7 @@ group8:
 	VMOVUPS         Z8, 2432(DX)
 	VMOVUPS         Z1, 2496(DX)
 	VMOVUPS         Z6, 2560(DX)
-	VPANDD          2112(DX), Z30, Z1
+	VPANDD          2112(DX), Z31, Z1
 	VBROADCASTI64X4 160(BX), Z3
 	VINSERTI64X4    $0x01, 160(SI), Z3, Z3
 	VBROADCASTI64X4 160(DI), Z4
@@ -46932,19 +52284,19 @@ group8:
 	VMOVUPS         Z2, 3008(DX)
 	VMOVUPS         Z7, 3072(DX)
 	VPSLLD          $0x04, 2624(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          2176(DX), Z30, Z2
+	VPANDD          2176(DX), Z31, Z2
 	VPSLLD          $0x04, 2688(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          2240(DX), Z30, Z3
+	VPANDD          2240(DX), Z31, Z3
 	VPSLLD          $0x04, 2752(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          2304(DX), Z30, Z4
+	VPANDD          2304(DX), Z31, Z4
 	VPSLLD          $0x04, 2816(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000009, R12
 	JMP             rows
@@ -46958,21 +52310,21 @@ group9:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     2368(DX), Z30, Z1
+	VPANDD     2368(DX), Z31, Z1
 	VPSLLD     $0x04, 2880(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     2432(DX), Z30, Z2
+	VPANDD     2432(DX), Z31, Z2
 	VPSLLD     $0x04, 2944(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     2496(DX), Z30, Z3
+	VPANDD     2496(DX), Z31, Z3
 	VPSLLD     $0x04, 3008(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     2560(DX), Z30, Z4
+	VPANDD     2560(DX), Z31, Z4
 	VPSLLD     $0x04, 3072(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000a, R12
 	JMP        rows
@@ -47035,21 +52387,21 @@ group10:
 	VMOVUPS         Z8, 3456(DX)
 	VMOVUPS         Z1, 3520(DX)
 	VMOVUPS         Z6, 3584(DX)
-	VPANDD          3136(DX), Z30, Z1
+	VPANDD          3136(DX), Z31, Z1
 	VPSLLD          $0x02, 2624(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          3200(DX), Z30, Z2
+	VPANDD          3200(DX), Z31, Z2
 	VPSLLD          $0x02, 2688(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          3264(DX), Z30, Z3
+	VPANDD          3264(DX), Z31, Z3
 	VPSLLD          $0x02, 2752(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          3328(DX), Z30, Z4
+	VPANDD          3328(DX), Z31, Z4
 	VPSLLD          $0x02, 2816(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x0000000b, R12
 	JMP             rows
@@ -47063,21 +52415,21 @@ group11:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     3392(DX), Z30, Z1
+	VPANDD     3392(DX), Z31, Z1
 	VPSLLD     $0x02, 2880(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     3456(DX), Z30, Z2
+	VPANDD     3456(DX), Z31, Z2
 	VPSLLD     $0x02, 2944(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     3520(DX), Z30, Z3
+	VPANDD     3520(DX), Z31, Z3
 	VPSLLD     $0x02, 3008(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     3584(DX), Z30, Z4
+	VPANDD     3584(DX), Z31, Z4
 	VPSLLD     $0x02, 3072(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000c, R12
 	JMP        rows
@@ -47092,20 +52444,20 @@ group12:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 2112(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     2624(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     2624(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 2176(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     2688(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     2688(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2240(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     2752(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     2752(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2304(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     2816(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     2816(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000d, R12
 	JMP        rows
@@ -47120,20 +52472,20 @@ group13:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 2368(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     2880(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     2880(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 2432(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     2944(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     2944(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2496(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     3008(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     3008(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2560(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     3072(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     3072(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000e, R12
 	JMP        rows
@@ -47149,24 +52501,24 @@ group14:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 3136(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 2624(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 3200(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 2688(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 3264(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 2752(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 3328(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 2816(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000f, R12
 	JMP        rows
@@ -47181,24 +52533,24 @@ group15:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 3392(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 2880(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 3456(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 2944(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 3520(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 3008(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 3584(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 3072(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000010, R12
 
@@ -47229,10 +52581,10 @@ by4:
 	VBROADCASTSS 76(R10), Z9
 	VPMADDUBSW   Z9, Z2, Z9
 	VPADDW       Z9, Z8, Z8
-	VPMADDWD     Z28, Z5, Z5
-	VPMADDWD     Z28, Z6, Z6
-	VPMADDWD     Z28, Z7, Z7
-	VPMADDWD     Z28, Z8, Z8
+	VPMADDWD     Z29, Z5, Z5
+	VPMADDWD     Z29, Z6, Z6
+	VPMADDWD     Z29, Z7, Z7
+	VPMADDWD     Z29, Z8, Z8
 	VBROADCASTSS 8(R10), Z9
 	VPMADDUBSW   Z9, Z3, Z9
 	VBROADCASTSS 32(R10), Z10
@@ -47253,13 +52605,13 @@ by4:
 	VBROADCASTSS 84(R10), Z13
 	VPMADDUBSW   Z13, Z4, Z13
 	VPADDW       Z13, Z12, Z12
-	VPMADDWD     Z28, Z9, Z9
+	VPMADDWD     Z29, Z9, Z9
 	VPADDD       Z9, Z5, Z5
-	VPMADDWD     Z28, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z6, Z6
-	VPMADDWD     Z28, Z11, Z11
+	VPMADDWD     Z29, Z11, Z11
 	VPADDD       Z11, Z7, Z7
-	VPMADDWD     Z28, Z12, Z12
+	VPMADDWD     Z29, Z12, Z12
 	VPADDD       Z12, Z8, Z8
 	VPADDD.BCST  20(R10), Z5, Z5
 	VPADDD.BCST  44(R10), Z6, Z6
@@ -47301,13 +52653,13 @@ by1:
 	VBROADCASTSS 4(R10), Z6
 	VPMADDUBSW   Z6, Z2, Z6
 	VPADDW       Z6, Z5, Z5
-	VPMADDWD     Z28, Z5, Z5
+	VPMADDWD     Z29, Z5, Z5
 	VBROADCASTSS 8(R10), Z6
 	VPMADDUBSW   Z6, Z3, Z6
 	VBROADCASTSS 12(R10), Z7
 	VPMADDUBSW   Z7, Z4, Z7
 	VPADDW       Z7, Z6, Z6
-	VPMADDWD     Z28, Z6, Z6
+	VPMADDWD     Z29, Z6, Z6
 	VPADDD       Z6, Z5, Z5
 	VPADDD.BCST  20(R10), Z5, Z5
 	VCVTDQ2PS    Z5, Z5
@@ -47384,10 +52736,10 @@ above14:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS table188479da<>+0(SB), Z29
-	VMOVUPS table21315b0f<>+0(SB), Z28
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table188479da<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS tableb5b57328<>+0(SB), Z28
 	JMP     start
 
 // func tileWide16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -47691,13 +53043,13 @@ TEXT ·stripVNNIQ6K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
+	PREFETCHT0       1024(BX)
 	VBROADCASTI64X4  (BX), Z2
 	VINSERTI64X4     $0x01, (SI), Z2, Z2
 	VBROADCASTI64X4  (DI), Z3
@@ -47800,19 +53152,19 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)(AX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPSLLD           $0x04, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
 	VPANDD           128(DX), Z31, Z1
 	VPSLLD           $0x04, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPSLLD           $0x04, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -47887,26 +53239,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 16(R10), Z2, Z0
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)
 	VPANDD           256(DX), Z31, Z1
 	VPSLLD           $0x04, 768(DX), Z2
 	VPANDD           Z30, Z2, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           320(DX), Z31, Z1
 	VPSLLD           $0x04, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    28(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
 	VPANDD           384(DX), Z31, Z1
 	VPSLLD           $0x04, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    32(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           448(DX), Z31, Z1
 	VPSLLD           $0x04, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -47920,6 +53272,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 40(R10), Z2, Z0
+	PREFETCHT0       1024(DI)
 	VBROADCASTI64X4  32(BX), Z2
 	VINSERTI64X4     $0x01, 32(SI), Z2, Z2
 	VBROADCASTI64X4  32(DI), Z3
@@ -47974,19 +53327,19 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    48(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPANDD           1664(DX), Z31, Z1
 	VPSLLD           $0x02, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    52(R10), Z1, Z2
-	PREFETCHT1       128(BX)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
 	VPANDD           1728(DX), Z31, Z1
 	VPSLLD           $0x02, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    56(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPANDD           1792(DX), Z31, Z1
 	VPSLLD           $0x02, 704(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -48000,26 +53353,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 64(R10), Z2, Z0
-	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT0       1024(R8)
 	VPANDD           1856(DX), Z31, Z1
 	VPSLLD           $0x02, 768(DX), Z2
 	VPANDD           Z30, Z2, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    72(R10), Z1, Z2
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPANDD           1920(DX), Z31, Z1
 	VPSLLD           $0x02, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    76(R10), Z1, Z2
-	PREFETCHT1       192(BX)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
 	VPANDD           1984(DX), Z31, Z1
 	VPSLLD           $0x02, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    80(R10), Z1, Z2
-	PREFETCHT1       192(SI)(R11*1)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPANDD           2048(DX), Z31, Z1
 	VPSLLD           $0x02, 960(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -48033,25 +53386,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 88(R10), Z2, Z0
+	PREFETCHT0       1088(BX)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           512(DX), Z30, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    96(R10), Z1, Z2
-	PREFETCHT1       192(DI)(R11*1)
+	PREFETCHT0       1088(BX)(AX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           576(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    100(R10), Z1, Z2
-	PREFETCHT1       192(R8)(R11*1)
+	PREFETCHT0       1088(BX)(AX*2)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           640(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    104(R10), Z1, Z2
-	PREFETCHT1       256(BX)(R11*1)
+	PREFETCHT0       1088(BX)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           704(DX), Z30, Z3
@@ -48065,26 +53419,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 112(R10), Z2, Z0
-	PREFETCHT1       256(SI)(R11*1)
+	PREFETCHT0       1088(SI)
 	VPSRLD           $0x04, 256(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           768(DX), Z30, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    120(R10), Z1, Z2
-	PREFETCHT1       256(DI)(R11*1)
+	PREFETCHT0       1088(SI)(AX*1)
 	VPSRLD           $0x04, 320(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           832(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    124(R10), Z1, Z2
-	PREFETCHT1       256(R8)(R11*1)
+	PREFETCHT0       1088(SI)(AX*2)
 	VPSRLD           $0x04, 384(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           896(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    128(R10), Z1, Z2
-	PREFETCHT1       320(BX)(R11*1)
+	PREFETCHT0       1088(SI)(CX*1)
 	VPSRLD           $0x04, 448(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           960(DX), Z30, Z3
@@ -48098,6 +53452,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 136(R10), Z2, Z0
+	PREFETCHT0       1088(DI)
 	VPSRLD           $0x04, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 512(DX), Z2
@@ -48105,21 +53460,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    144(R10), Z1, Z2
-	PREFETCHT1       320(SI)(R11*1)
+	PREFETCHT0       1088(DI)(AX*1)
 	VPSRLD           $0x04, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 576(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    148(R10), Z1, Z2
-	PREFETCHT1       320(DI)(R11*1)
+	PREFETCHT0       1088(DI)(AX*2)
 	VPSRLD           $0x04, 1728(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 640(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    152(R10), Z1, Z2
-	PREFETCHT1       320(R8)(R11*1)
+	PREFETCHT0       1088(DI)(CX*1)
 	VPSRLD           $0x04, 1792(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 704(DX), Z3
@@ -48134,7 +53489,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 160(R10), Z2, Z0
-	PREFETCHT1       384(BX)(R11*1)
+	PREFETCHT0       1088(R8)
 	VPSRLD           $0x04, 1856(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 768(DX), Z2
@@ -48142,21 +53497,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    168(R10), Z1, Z2
-	PREFETCHT1       384(SI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*1)
 	VPSRLD           $0x04, 1920(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 832(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    172(R10), Z1, Z2
-	PREFETCHT1       384(DI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*2)
 	VPSRLD           $0x04, 1984(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 896(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    176(R10), Z1, Z2
-	PREFETCHT1       384(R8)(R11*1)
+	PREFETCHT0       1088(R8)(CX*1)
 	VPSRLD           $0x04, 2048(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 960(DX), Z3
@@ -48171,6 +53526,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 184(R10), Z2, Z0
+	PREFETCHT0       1152(BX)
 	VBROADCASTI64X4  64(BX), Z2
 	VINSERTI64X4     $0x01, 64(SI), Z2, Z2
 	VBROADCASTI64X4  64(DI), Z3
@@ -48273,19 +53629,19 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    192(R10), Z1, Z2
-	PREFETCHT1       448(BX)(R11*1)
+	PREFETCHT0       1152(BX)(AX*1)
 	VPANDD           2176(DX), Z31, Z1
 	VPSLLD           $0x04, 2688(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    196(R10), Z1, Z2
-	PREFETCHT1       448(SI)(R11*1)
+	PREFETCHT0       1152(BX)(AX*2)
 	VPANDD           2240(DX), Z31, Z1
 	VPSLLD           $0x04, 2752(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    200(R10), Z1, Z2
-	PREFETCHT1       448(DI)(R11*1)
+	PREFETCHT0       1152(BX)(CX*1)
 	VPANDD           2304(DX), Z31, Z1
 	VPSLLD           $0x04, 2816(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -48299,26 +53655,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 208(R10), Z2, Z0
-	PREFETCHT1       448(R8)(R11*1)
+	PREFETCHT0       1152(SI)
 	VPANDD           2368(DX), Z31, Z1
 	VPSLLD           $0x04, 2880(DX), Z2
 	VPANDD           Z30, Z2, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    216(R10), Z1, Z2
-	PREFETCHT1       512(BX)(R11*1)
+	PREFETCHT0       1152(SI)(AX*1)
 	VPANDD           2432(DX), Z31, Z1
 	VPSLLD           $0x04, 2944(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    220(R10), Z1, Z2
-	PREFETCHT1       512(SI)(R11*1)
+	PREFETCHT0       1152(SI)(AX*2)
 	VPANDD           2496(DX), Z31, Z1
 	VPSLLD           $0x04, 3008(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    224(R10), Z1, Z2
-	PREFETCHT1       512(DI)(R11*1)
+	PREFETCHT0       1152(SI)(CX*1)
 	VPANDD           2560(DX), Z31, Z1
 	VPSLLD           $0x04, 3072(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -48332,6 +53688,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 232(R10), Z2, Z0
+	PREFETCHT0       1152(DI)
 	VBROADCASTI64X4  96(BX), Z2
 	VINSERTI64X4     $0x01, 96(SI), Z2, Z2
 	VBROADCASTI64X4  96(DI), Z3
@@ -48386,19 +53743,19 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    240(R10), Z1, Z2
-	PREFETCHT1       512(R8)(R11*1)
+	PREFETCHT0       1152(DI)(AX*1)
 	VPANDD           3200(DX), Z31, Z1
 	VPSLLD           $0x02, 2688(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    244(R10), Z1, Z2
-	PREFETCHT1       576(BX)(R11*1)
+	PREFETCHT0       1152(DI)(AX*2)
 	VPANDD           3264(DX), Z31, Z1
 	VPSLLD           $0x02, 2752(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    248(R10), Z1, Z2
-	PREFETCHT1       576(SI)(R11*1)
+	PREFETCHT0       1152(DI)(CX*1)
 	VPANDD           3328(DX), Z31, Z1
 	VPSLLD           $0x02, 2816(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -48412,26 +53769,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 256(R10), Z2, Z0
-	PREFETCHT1       576(DI)(R11*1)
+	PREFETCHT0       1152(R8)
 	VPANDD           3392(DX), Z31, Z1
 	VPSLLD           $0x02, 2880(DX), Z2
 	VPANDD           Z30, Z2, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    264(R10), Z1, Z2
-	PREFETCHT1       576(R8)(R11*1)
+	PREFETCHT0       1152(R8)(AX*1)
 	VPANDD           3456(DX), Z31, Z1
 	VPSLLD           $0x02, 2944(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    268(R10), Z1, Z2
-	PREFETCHT1       640(BX)(R11*1)
+	PREFETCHT0       1152(R8)(AX*2)
 	VPANDD           3520(DX), Z31, Z1
 	VPSLLD           $0x02, 3008(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    272(R10), Z1, Z2
-	PREFETCHT1       640(SI)(R11*1)
+	PREFETCHT0       1152(R8)(CX*1)
 	VPANDD           3584(DX), Z31, Z1
 	VPSLLD           $0x02, 3072(DX), Z3
 	VPANDD           Z30, Z3, Z3
@@ -48445,25 +53802,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 280(R10), Z2, Z0
+	PREFETCHT0       1216(BX)
 	VPSRLD           $0x04, 2112(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           2624(DX), Z30, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    288(R10), Z1, Z2
-	PREFETCHT1       640(DI)(R11*1)
+	PREFETCHT0       1216(BX)(AX*1)
 	VPSRLD           $0x04, 2176(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           2688(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    292(R10), Z1, Z2
-	PREFETCHT1       640(R8)(R11*1)
+	PREFETCHT0       1216(BX)(AX*2)
 	VPSRLD           $0x04, 2240(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           2752(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    296(R10), Z1, Z2
-	PREFETCHT1       704(BX)(R11*1)
+	PREFETCHT0       1216(BX)(CX*1)
 	VPSRLD           $0x04, 2304(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           2816(DX), Z30, Z3
@@ -48477,26 +53835,26 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 304(R10), Z2, Z0
-	PREFETCHT1       704(SI)(R11*1)
+	PREFETCHT0       1216(SI)
 	VPSRLD           $0x04, 2368(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           2880(DX), Z30, Z2
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    312(R10), Z1, Z2
-	PREFETCHT1       704(DI)(R11*1)
+	PREFETCHT0       1216(SI)(AX*1)
 	VPSRLD           $0x04, 2432(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           2944(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    316(R10), Z1, Z2
-	PREFETCHT1       704(R8)(R11*1)
+	PREFETCHT0       1216(SI)(AX*2)
 	VPSRLD           $0x04, 2496(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           3008(DX), Z30, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    320(R10), Z1, Z2
-	PREFETCHT1       768(BX)(R11*1)
+	PREFETCHT0       1216(SI)(CX*1)
 	VPSRLD           $0x04, 2560(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPANDD           3072(DX), Z30, Z3
@@ -48510,6 +53868,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 328(R10), Z2, Z0
+	PREFETCHT0       1216(DI)
 	VPSRLD           $0x04, 3136(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 2624(DX), Z2
@@ -48517,21 +53876,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    336(R10), Z1, Z2
-	PREFETCHT1       768(SI)(R11*1)
+	PREFETCHT0       1216(DI)(AX*1)
 	VPSRLD           $0x04, 3200(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 2688(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    340(R10), Z1, Z2
-	PREFETCHT1       768(DI)(R11*1)
+	PREFETCHT0       1216(DI)(AX*2)
 	VPSRLD           $0x04, 3264(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 2752(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    344(R10), Z1, Z2
-	PREFETCHT1       768(R8)(R11*1)
+	PREFETCHT0       1216(DI)(CX*1)
 	VPSRLD           $0x04, 3328(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 2816(DX), Z3
@@ -48546,7 +53905,7 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 352(R10), Z2, Z0
-	PREFETCHT1       832(BX)(R11*1)
+	PREFETCHT0       1216(R8)
 	VPSRLD           $0x04, 3392(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 2880(DX), Z2
@@ -48554,21 +53913,21 @@ single:
 	VPORD            Z2, Z1, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    360(R10), Z1, Z2
-	PREFETCHT1       832(SI)(R11*1)
+	PREFETCHT0       1216(R8)(AX*1)
 	VPSRLD           $0x04, 3456(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 2944(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    364(R10), Z1, Z2
-	PREFETCHT1       832(DI)(R11*1)
+	PREFETCHT0       1216(R8)(AX*2)
 	VPSRLD           $0x04, 3520(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 3008(DX), Z3
 	VPANDD           Z30, Z3, Z3
 	VPORD            Z3, Z1, Z1
 	VPDPBUSD.BCST    368(R10), Z1, Z2
-	PREFETCHT1       832(R8)(R11*1)
+	PREFETCHT0       1216(R8)(CX*1)
 	VPSRLD           $0x04, 3584(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSRLD           $0x02, 3072(DX), Z3
@@ -48584,14 +53943,14 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 376(R10), Z2, Z0
 	LEAQ             384(R10), R10
-	ADDQ             $0x00000276, R11
 	ADDQ             $0x000000d2, BX
 	ADDQ             $0x000000d2, SI
 	ADDQ             $0x000000d2, DI
 	ADDQ             $0x000000d2, R8
 	SUBQ             $0x00000100, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -49576,11 +54935,10 @@ TEXT ·stripAVXVNNIQ6K(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
 	VBROADCASTI128 (BX), Y1
@@ -49672,6 +55030,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        288(DX), Y3
@@ -49680,7 +55039,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        320(DX), Y3
@@ -49689,6 +55047,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        352(DX), Y3
@@ -49755,7 +55114,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   16(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     (SI)(R9*1)
 	VMOVUPS        128(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        384(DX), Y2
@@ -49765,6 +55123,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        160(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        416(DX), Y3
@@ -49773,7 +55132,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   28(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
 	VMOVUPS        192(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        448(DX), Y3
@@ -49782,6 +55140,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   32(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        224(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -49850,7 +55209,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   48(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)
 	VMOVUPS        832(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        288(DX), Y3
@@ -49867,7 +55226,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   56(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        896(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        352(DX), Y3
@@ -49896,7 +55255,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   72(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        960(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        416(DX), Y3
@@ -49913,7 +55272,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   80(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(BX)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        1024(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        480(DX), Y3
@@ -49941,6 +55300,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   96(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -49949,7 +55309,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   100(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -49958,6 +55317,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   104(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -49977,7 +55337,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   112(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     256(BX)(R9*1)
 	VMOVUPS        128(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -49987,6 +55346,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   120(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        160(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -49995,7 +55355,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   124(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        192(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50004,6 +55363,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   128(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        224(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50033,7 +55393,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   144(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(SI)
 	VMOVUPS        832(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50052,7 +55412,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   152(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        896(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50083,7 +55443,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   168(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        960(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50102,7 +55462,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   176(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        1024(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50211,6 +55571,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   192(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)
 	VMOVUPS        1088(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1344(DX), Y3
@@ -50219,7 +55580,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   196(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     448(BX)(R9*1)
 	VMOVUPS        1120(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1376(DX), Y3
@@ -50228,6 +55588,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   200(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*1)
 	VMOVUPS        1152(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1408(DX), Y3
@@ -50247,7 +55608,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   208(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     448(SI)(R9*1)
 	VMOVUPS        1184(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1440(DX), Y2
@@ -50257,6 +55617,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   216(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*2)
 	VMOVUPS        1216(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1472(DX), Y3
@@ -50265,7 +55626,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   220(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(BX)(R9*1)
 	VMOVUPS        1248(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1504(DX), Y3
@@ -50274,6 +55634,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   224(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(CX*1)
 	VMOVUPS        1280(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1536(DX), Y3
@@ -50342,7 +55703,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   240(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(SI)(R9*1)
+	PREFETCHT0     1152(SI)
 	VMOVUPS        1600(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1344(DX), Y3
@@ -50359,7 +55720,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   248(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     576(BX)(R9*1)
+	PREFETCHT0     1152(SI)(AX*1)
 	VMOVUPS        1664(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1408(DX), Y3
@@ -50388,7 +55749,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   264(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     576(SI)(R9*1)
+	PREFETCHT0     1152(SI)(AX*2)
 	VMOVUPS        1728(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1472(DX), Y3
@@ -50405,7 +55766,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   272(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     640(BX)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VMOVUPS        1792(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVUPS        1536(DX), Y3
@@ -50433,6 +55794,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   288(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1216(BX)
 	VMOVUPS        1088(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50441,7 +55803,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   292(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     640(SI)(R9*1)
 	VMOVUPS        1120(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50450,6 +55811,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   296(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1216(BX)(AX*1)
 	VMOVUPS        1152(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50469,7 +55831,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   304(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     704(BX)(R9*1)
 	VMOVUPS        1184(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50479,6 +55840,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   312(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1216(BX)(AX*2)
 	VMOVUPS        1216(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50487,7 +55849,6 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   316(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     704(SI)(R9*1)
 	VMOVUPS        1248(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50496,6 +55857,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   320(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1216(BX)(CX*1)
 	VMOVUPS        1280(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50525,7 +55887,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   336(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     768(BX)(R9*1)
+	PREFETCHT0     1216(SI)
 	VMOVUPS        1600(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50544,7 +55906,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   344(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     768(SI)(R9*1)
+	PREFETCHT0     1216(SI)(AX*1)
 	VMOVUPS        1664(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50575,7 +55937,7 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   360(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     832(BX)(R9*1)
+	PREFETCHT0     1216(SI)(AX*2)
 	VMOVUPS        1728(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50594,7 +55956,7 @@ single:
 	VPOR           Y3, Y1, Y1
 	VBROADCASTSS   368(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     832(SI)(R9*1)
+	PREFETCHT0     1216(SI)(CX*1)
 	VMOVUPS        1792(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -50615,12 +55977,12 @@ single:
 	VBROADCASTSS   376(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           384(R8), R8
-	ADDQ           $0x00000276, R9
 	ADDQ           $0x000000d2, BX
 	ADDQ           $0x000000d2, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -52233,8 +57595,7 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
@@ -52276,6 +57637,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)
 	VPAND          64(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52285,7 +57647,6 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     (BX)(R9*1)
 	VPAND          96(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52306,6 +57667,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52328,7 +57690,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52418,7 +57780,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          352(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52448,6 +57810,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        320(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52459,7 +57822,6 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        352(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52471,6 +57833,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        384(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52526,7 +57889,6 @@ single:
 	VXORPS         Y5, Y3, Y3
 	VPMADDUBSW     Y3, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
-	PREFETCHT1     128(BX)(R9*1)
 	VPAND          448(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52536,6 +57898,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*2)
 	VPAND          480(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52565,7 +57928,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        448(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52588,6 +57951,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1088(BX)
 	VMOVUPS        512(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52615,7 +57979,6 @@ single:
 	VMULPS         Y3, Y4, Y4
 	VBROADCASTSS   176(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
-	PREFETCHT1     192(BX)(R9*1)
 	VBROADCASTI128 56(BX), Y3
 	VINSERTI128    $0x01, 56(SI), Y3, Y3
 	VBROADCASTI128 56(BX)(AX*1), Y4
@@ -52653,6 +58016,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1088(BX)(AX*1)
 	VPAND          608(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52671,7 +58035,6 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        544(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52683,6 +58046,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        576(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52705,7 +58069,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        640(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52770,6 +58134,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1088(SI)
 	VPAND          736(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52779,7 +58144,6 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     256(SI)(R9*1)
 	VPAND          768(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52800,6 +58164,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        704(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52822,7 +58187,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        768(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52887,7 +58252,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VPAND          864(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -52917,6 +58282,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1152(BX)
 	VMOVUPS        832(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52928,7 +58294,6 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     384(BX)(R9*1)
 	VMOVUPS        864(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52940,6 +58305,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1152(BX)(AX*1)
 	VMOVUPS        896(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -52995,7 +58361,6 @@ single:
 	VXORPS         Y5, Y3, Y3
 	VPMADDUBSW     Y3, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
-	PREFETCHT1     384(SI)(R9*1)
 	VPAND          960(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -53005,6 +58370,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1152(BX)(AX*2)
 	VPAND          992(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -53034,7 +58400,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     448(BX)(R9*1)
+	PREFETCHT0     1152(BX)(CX*1)
 	VMOVUPS        960(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -53057,6 +58423,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1152(SI)
 	VMOVUPS        1024(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -53084,7 +58451,6 @@ single:
 	VMULPS         Y3, Y4, Y4
 	VBROADCASTSS   464(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
-	PREFETCHT1     448(SI)(R9*1)
 	VBROADCASTI128 120(BX), Y3
 	VINSERTI128    $0x01, 120(SI), Y3, Y3
 	VBROADCASTI128 120(BX)(AX*1), Y4
@@ -53122,6 +58488,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1152(SI)(AX*1)
 	VPAND          1120(DX), Y2, Y3
 	VMOVDQU        tablef086e319<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -53140,7 +58507,6 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     512(BX)(R9*1)
 	VMOVUPS        1056(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -53152,6 +58518,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1152(SI)(AX*2)
 	VMOVUPS        1088(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -53174,7 +58541,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     512(SI)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VMOVUPS        1152(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -53203,12 +58570,12 @@ single:
 	VBROADCASTSS   536(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           576(R8), R8
-	ADDQ           $0x00000198, R9
 	ADDQ           $0x00000088, BX
 	ADDQ           $0x00000088, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -54046,7 +59413,7 @@ constants:
 	JMP start
 
 // func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -54061,6 +59428,896 @@ TEXT ·stripWideIQ4XS(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	VBROADCASTI32X4  8(BX), Z1
+	VINSERTI32X4     $0x01, 8(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 8(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 8(R8), Z1, Z1
+	VBROADCASTI32X4  8(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 8(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 8(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 8(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  8(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 8(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 8(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 8(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  8(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 8(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 8(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 8(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     (R10), Z2
+	VPXORD.BCST      40(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(BX)
+	VPANDD           64(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPXORD.BCST      44(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPXORD.BCST      48(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	VPANDD           192(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPXORD.BCST      52(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPXORD.BCST      56(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(BX)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     20(R10), Z3
+	VPXORD.BCST      60(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     24(R10), Z3
+	VPXORD.BCST      64(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPXORD.BCST      68(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           320(DX), Z28, Z1
+	VPSRLD           $0x0c, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VPANDD           256(DX), Z25, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 512(DX)
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      36(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	VBROADCASTI32X4  24(BX), Z1
+	VINSERTI32X4     $0x01, 24(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 24(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 24(R8), Z1, Z1
+	VBROADCASTI32X4  24(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 24(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 24(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 24(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  24(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 24(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 24(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 24(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  24(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 24(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 24(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 24(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 576(DX)
+	VMOVUPS          Z4, 640(DX)
+	VMOVUPS          Z5, 704(DX)
+	VMOVUPS          Z3, 768(DX)
+	VPANDD           576(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     72(R10), Z2
+	VPXORD.BCST      112(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	VPANDD           640(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     76(R10), Z3
+	VPXORD.BCST      116(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           704(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     80(R10), Z3
+	VPXORD.BCST      120(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	VPANDD           768(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     84(R10), Z3
+	VPXORD.BCST      124(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 576(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     88(R10), Z3
+	VPXORD.BCST      128(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, 640(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     92(R10), Z3
+	VPXORD.BCST      132(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	VPSRLD           $0x04, 704(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     96(R10), Z3
+	VPXORD.BCST      136(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 768(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     100(R10), Z3
+	VPXORD.BCST      140(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x0e, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      108(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 104(R10), Z2, Z0
+	VBROADCASTI32X4  40(BX), Z1
+	VINSERTI32X4     $0x01, 40(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 40(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 40(R8), Z1, Z1
+	VBROADCASTI32X4  40(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 40(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 40(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 40(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  40(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 40(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 40(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 40(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  40(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 40(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 40(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 40(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 832(DX)
+	VMOVUPS          Z4, 896(DX)
+	VMOVUPS          Z5, 960(DX)
+	VMOVUPS          Z3, 1024(DX)
+	VPANDD           832(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     144(R10), Z2
+	VPXORD.BCST      184(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(R8)
+	VPANDD           896(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     148(R10), Z3
+	VPXORD.BCST      188(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*1)
+	VPANDD           960(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     152(R10), Z3
+	VPXORD.BCST      192(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	VPANDD           1024(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     156(R10), Z3
+	VPXORD.BCST      196(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 832(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     160(R10), Z3
+	VPXORD.BCST      200(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 896(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     164(R10), Z3
+	VPXORD.BCST      204(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)
+	VPSRLD           $0x04, 960(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     168(R10), Z3
+	VPXORD.BCST      208(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(AX*1)
+	VPSRLD           $0x04, 1024(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     172(R10), Z3
+	VPXORD.BCST      212(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x08, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x10, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      180(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 176(R10), Z2, Z0
+	VBROADCASTI32X4  56(BX), Z1
+	VINSERTI32X4     $0x01, 56(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 56(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 56(R8), Z1, Z1
+	VBROADCASTI32X4  56(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 56(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 56(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 56(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  56(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 56(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 56(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 56(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  56(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 56(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 56(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 56(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 1088(DX)
+	VMOVUPS          Z4, 1152(DX)
+	VMOVUPS          Z5, 1216(DX)
+	VMOVUPS          Z3, 1280(DX)
+	VPANDD           1088(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     216(R10), Z2
+	VPXORD.BCST      256(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(BX)(AX*2)
+	VPANDD           1152(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     220(R10), Z3
+	VPXORD.BCST      260(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(BX)(CX*1)
+	VPANDD           1216(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     224(R10), Z3
+	VPXORD.BCST      264(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)
+	VPANDD           1280(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     228(R10), Z3
+	VPXORD.BCST      268(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 1088(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     232(R10), Z3
+	VPXORD.BCST      272(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*1)
+	VPSRLD           $0x04, 1152(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     236(R10), Z3
+	VPXORD.BCST      276(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(AX*2)
+	VPSRLD           $0x04, 1216(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     240(R10), Z3
+	VPXORD.BCST      280(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(SI)(CX*1)
+	VPSRLD           $0x04, 1280(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     244(R10), Z3
+	VPXORD.BCST      284(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x0c, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x12, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      252(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 248(R10), Z2, Z0
+	VBROADCASTI32X4  72(BX), Z1
+	VINSERTI32X4     $0x01, 72(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 72(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 72(R8), Z1, Z1
+	VBROADCASTI32X4  72(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 72(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 72(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 72(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  72(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 72(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 72(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 72(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  72(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 72(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 72(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 72(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 1344(DX)
+	VMOVUPS          Z4, 1408(DX)
+	VMOVUPS          Z5, 1472(DX)
+	VMOVUPS          Z3, 1536(DX)
+	VPANDD           1344(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     288(R10), Z2
+	VPXORD.BCST      328(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(DI)
+	VPANDD           1408(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     292(R10), Z3
+	VPXORD.BCST      332(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*1)
+	VPANDD           1472(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     296(R10), Z3
+	VPXORD.BCST      336(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(AX*2)
+	VPANDD           1536(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     300(R10), Z3
+	VPXORD.BCST      340(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 1344(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     304(R10), Z3
+	VPXORD.BCST      344(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(DI)(CX*1)
+	VPSRLD           $0x04, 1408(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     308(R10), Z3
+	VPXORD.BCST      348(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)
+	VPSRLD           $0x04, 1472(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     312(R10), Z3
+	VPXORD.BCST      352(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(AX*1)
+	VPSRLD           $0x04, 1536(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     316(R10), Z3
+	VPXORD.BCST      356(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x10, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x14, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      324(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 320(R10), Z2, Z0
+	VBROADCASTI32X4  88(BX), Z1
+	VINSERTI32X4     $0x01, 88(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 88(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 88(R8), Z1, Z1
+	VBROADCASTI32X4  88(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 88(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 88(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 88(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  88(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 88(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 88(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 88(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  88(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 88(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 88(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 88(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 1600(DX)
+	VMOVUPS          Z4, 1664(DX)
+	VMOVUPS          Z5, 1728(DX)
+	VMOVUPS          Z3, 1792(DX)
+	VPANDD           1600(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     360(R10), Z2
+	VPXORD.BCST      400(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1088(R8)(AX*2)
+	VPANDD           1664(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     364(R10), Z3
+	VPXORD.BCST      404(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1088(R8)(CX*1)
+	VPANDD           1728(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     368(R10), Z3
+	VPXORD.BCST      408(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)
+	VPANDD           1792(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     372(R10), Z3
+	VPXORD.BCST      412(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 1600(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     376(R10), Z3
+	VPXORD.BCST      416(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)(AX*1)
+	VPSRLD           $0x04, 1664(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     380(R10), Z3
+	VPXORD.BCST      420(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)(AX*2)
+	VPSRLD           $0x04, 1728(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     384(R10), Z3
+	VPXORD.BCST      424(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(BX)(CX*1)
+	VPSRLD           $0x04, 1792(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     388(R10), Z3
+	VPXORD.BCST      428(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x14, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x16, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      396(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 392(R10), Z2, Z0
+	VBROADCASTI32X4  104(BX), Z1
+	VINSERTI32X4     $0x01, 104(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 104(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 104(R8), Z1, Z1
+	VBROADCASTI32X4  104(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 104(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 104(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 104(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  104(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 104(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 104(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 104(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  104(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 104(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 104(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 104(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 1856(DX)
+	VMOVUPS          Z4, 1920(DX)
+	VMOVUPS          Z5, 1984(DX)
+	VMOVUPS          Z3, 2048(DX)
+	VPANDD           1856(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     432(R10), Z2
+	VPXORD.BCST      472(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1152(SI)
+	VPANDD           1920(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     436(R10), Z3
+	VPXORD.BCST      476(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*1)
+	VPANDD           1984(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     440(R10), Z3
+	VPXORD.BCST      480(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(AX*2)
+	VPANDD           2048(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     444(R10), Z3
+	VPXORD.BCST      484(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 1856(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     448(R10), Z3
+	VPXORD.BCST      488(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(SI)(CX*1)
+	VPSRLD           $0x04, 1920(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     452(R10), Z3
+	VPXORD.BCST      492(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)
+	VPSRLD           $0x04, 1984(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     456(R10), Z3
+	VPXORD.BCST      496(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)(AX*1)
+	VPSRLD           $0x04, 2048(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     460(R10), Z3
+	VPXORD.BCST      500(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x18, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x18, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      468(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 464(R10), Z2, Z0
+	VBROADCASTI32X4  120(BX), Z1
+	VINSERTI32X4     $0x01, 120(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 120(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 120(R8), Z1, Z1
+	VBROADCASTI32X4  120(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 120(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 120(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 120(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  120(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 120(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 120(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 120(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  120(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 120(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 120(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 120(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, 2112(DX)
+	VMOVUPS          Z4, 2176(DX)
+	VMOVUPS          Z5, 2240(DX)
+	VMOVUPS          Z3, 2304(DX)
+	VPANDD           2112(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     504(R10), Z2
+	VPXORD.BCST      544(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1152(DI)(AX*2)
+	VPANDD           2176(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     508(R10), Z3
+	VPXORD.BCST      548(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(DI)(CX*1)
+	VPANDD           2240(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     512(R10), Z3
+	VPXORD.BCST      552(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)
+	VPANDD           2304(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     516(R10), Z3
+	VPXORD.BCST      556(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x04, 2112(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     520(R10), Z3
+	VPXORD.BCST      560(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)(AX*1)
+	VPSRLD           $0x04, 2176(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     524(R10), Z3
+	VPXORD.BCST      564(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)(AX*2)
+	VPSRLD           $0x04, 2240(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     528(R10), Z3
+	VPXORD.BCST      568(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1152(R8)(CX*1)
+	VPSRLD           $0x04, 2304(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     532(R10), Z3
+	VPXORD.BCST      572(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VPSRLD           $0x1c, 320(DX), Z1
+	VPANDD           Z28, Z1, Z1
+	VPSRLD           $0x1a, 256(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z1, Z1
+	VPSUBD           Z26, Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VPADDD.BCST      540(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           Z1, Z2, Z2
+	VFMADD231PS.BCST 536(R10), Z2, Z0
+	LEAQ             576(R10), R10
+	ADDQ             $0x00000088, BX
+	ADDQ             $0x00000088, SI
+	ADDQ             $0x00000088, DI
+	ADDQ             $0x00000088, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -54097,13 +60354,13 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          64(DX), Z31, Z0
+	VPANDD          64(DX), Z28, Z0
 	VPSRLD          $0x0c, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
-	VPANDD          (DX), Z28, Z1
+	VPANDD          (DX), Z25, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 256(DX)
@@ -54137,26 +60394,26 @@ block:
 	VMOVUPS         Z4, 384(DX)
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          384(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          448(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          512(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000001, R12
 	JMP             rows
 
@@ -54166,11 +60423,11 @@ group1:
 	PREFETCHT1      448(R11)
 	PREFETCHT1      512(R11)
 	VPSRLD          $0x04, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x0e, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54202,26 +60459,26 @@ group1:
 	VMOVUPS         Z4, 640(DX)
 	VMOVUPS         Z5, 704(DX)
 	VMOVUPS         Z3, 768(DX)
-	VPANDD          576(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          640(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          704(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          768(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          576(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          640(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          704(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          768(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 576(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 640(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 704(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 768(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000002, R12
 	JMP             rows
 
@@ -54231,11 +60488,11 @@ group2:
 	PREFETCHT1      704(R11)
 	PREFETCHT1      768(R11)
 	VPSRLD          $0x08, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x10, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54267,26 +60524,26 @@ group2:
 	VMOVUPS         Z4, 896(DX)
 	VMOVUPS         Z5, 960(DX)
 	VMOVUPS         Z3, 1024(DX)
-	VPANDD          832(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          896(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          960(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1024(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          832(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          896(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          960(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1024(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 832(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 896(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 960(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1024(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000003, R12
 	JMP             rows
 
@@ -54296,11 +60553,11 @@ group3:
 	PREFETCHT1      960(R11)
 	PREFETCHT1      1024(R11)
 	VPSRLD          $0x0c, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x12, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54332,26 +60589,26 @@ group3:
 	VMOVUPS         Z4, 1152(DX)
 	VMOVUPS         Z5, 1216(DX)
 	VMOVUPS         Z3, 1280(DX)
-	VPANDD          1088(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1152(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1216(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1280(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1088(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1152(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1216(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1280(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1088(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1152(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1216(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1280(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000004, R12
 	JMP             rows
 
@@ -54362,11 +60619,11 @@ group4:
 	PREFETCHT1      1280(R11)
 	PREFETCHT1      1344(R11)
 	VPSRLD          $0x10, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x14, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54398,26 +60655,26 @@ group4:
 	VMOVUPS         Z4, 1408(DX)
 	VMOVUPS         Z5, 1472(DX)
 	VMOVUPS         Z3, 1536(DX)
-	VPANDD          1344(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1408(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1472(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1536(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1344(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1408(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1472(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1536(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1344(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1408(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1472(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1536(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000005, R12
 	JMP             rows
 
@@ -54427,11 +60684,11 @@ group5:
 	PREFETCHT1      1536(R11)
 	PREFETCHT1      1600(R11)
 	VPSRLD          $0x14, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x16, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54463,26 +60720,26 @@ group5:
 	VMOVUPS         Z4, 1664(DX)
 	VMOVUPS         Z5, 1728(DX)
 	VMOVUPS         Z3, 1792(DX)
-	VPANDD          1600(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1664(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1728(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1792(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1600(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1664(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1728(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1792(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1600(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1664(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1728(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1792(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000006, R12
 	JMP             rows
 
@@ -54492,11 +60749,11 @@ group6:
 	PREFETCHT1      1792(R11)
 	PREFETCHT1      1856(R11)
 	VPSRLD          $0x18, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x18, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54528,26 +60785,26 @@ group6:
 	VMOVUPS         Z4, 1920(DX)
 	VMOVUPS         Z5, 1984(DX)
 	VMOVUPS         Z3, 2048(DX)
-	VPANDD          1856(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1920(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1984(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          2048(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1856(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1920(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1984(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          2048(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1856(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1920(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1984(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 2048(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000007, R12
 	JMP             rows
 
@@ -54557,11 +60814,11 @@ group7:
 	PREFETCHT1      2048(R11)
 	PREFETCHT1      2112(R11)
 	VPSRLD          $0x1c, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z28, Z0, Z0
 	VPSRLD          $0x1a, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z27, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z26, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -54593,26 +60850,26 @@ group7:
 	VMOVUPS         Z4, 2176(DX)
 	VMOVUPS         Z5, 2240(DX)
 	VMOVUPS         Z3, 2304(DX)
-	VPANDD          2112(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          2176(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          2240(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          2304(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          2112(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          2176(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          2240(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          2304(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 2112(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 2176(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 2240(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 2304(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000008, R12
 
 rows:
@@ -54634,10 +60891,10 @@ by4:
 	VBROADCASTSS 216(R10), Z12
 	VPXORD.BCST  256(R10), Z1, Z13
 	VPMADDUBSW   Z13, Z12, Z12
-	VPMADDWD     Z25, Z9, Z9
-	VPMADDWD     Z25, Z10, Z10
-	VPMADDWD     Z25, Z11, Z11
-	VPMADDWD     Z25, Z12, Z12
+	VPMADDWD     Z29, Z9, Z9
+	VPMADDWD     Z29, Z10, Z10
+	VPMADDWD     Z29, Z11, Z11
+	VPMADDWD     Z29, Z12, Z12
 	VBROADCASTSS 4(R10), Z13
 	VPXORD.BCST  44(R10), Z2, Z14
 	VPMADDUBSW   Z14, Z13, Z13
@@ -54650,13 +60907,13 @@ by4:
 	VBROADCASTSS 220(R10), Z16
 	VPXORD.BCST  260(R10), Z2, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 8(R10), Z13
 	VPXORD.BCST  48(R10), Z3, Z14
@@ -54670,13 +60927,13 @@ by4:
 	VBROADCASTSS 224(R10), Z16
 	VPXORD.BCST  264(R10), Z3, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 12(R10), Z13
 	VPXORD.BCST  52(R10), Z4, Z14
@@ -54690,13 +60947,13 @@ by4:
 	VBROADCASTSS 228(R10), Z16
 	VPXORD.BCST  268(R10), Z4, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 16(R10), Z13
 	VPXORD.BCST  56(R10), Z5, Z14
@@ -54710,13 +60967,13 @@ by4:
 	VBROADCASTSS 232(R10), Z16
 	VPXORD.BCST  272(R10), Z5, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 20(R10), Z13
 	VPXORD.BCST  60(R10), Z6, Z14
@@ -54730,13 +60987,13 @@ by4:
 	VBROADCASTSS 236(R10), Z16
 	VPXORD.BCST  276(R10), Z6, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 24(R10), Z13
 	VPXORD.BCST  64(R10), Z7, Z14
@@ -54750,13 +61007,13 @@ by4:
 	VBROADCASTSS 240(R10), Z16
 	VPXORD.BCST  280(R10), Z7, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 28(R10), Z13
 	VPXORD.BCST  68(R10), Z8, Z14
@@ -54770,13 +61027,13 @@ by4:
 	VBROADCASTSS 244(R10), Z16
 	VPXORD.BCST  284(R10), Z8, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z25, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z25, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z25, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z25, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VPADDD.BCST  36(R10), Z9, Z9
 	VPADDD.BCST  108(R10), Z10, Z10
@@ -54816,41 +61073,41 @@ by1:
 	VBROADCASTSS (R10), Z9
 	VPXORD.BCST  40(R10), Z1, Z10
 	VPMADDUBSW   Z10, Z9, Z9
-	VPMADDWD     Z25, Z9, Z9
+	VPMADDWD     Z29, Z9, Z9
 	VBROADCASTSS 4(R10), Z10
 	VPXORD.BCST  44(R10), Z2, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 8(R10), Z10
 	VPXORD.BCST  48(R10), Z3, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 12(R10), Z10
 	VPXORD.BCST  52(R10), Z4, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 16(R10), Z10
 	VPXORD.BCST  56(R10), Z5, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 20(R10), Z10
 	VPXORD.BCST  60(R10), Z6, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 24(R10), Z10
 	VPXORD.BCST  64(R10), Z7, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 28(R10), Z10
 	VPXORD.BCST  68(R10), Z8, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z25, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VPADDD.BCST  36(R10), Z9, Z9
 	VCVTDQ2PS    Z9, Z9
@@ -54899,13 +61156,13 @@ above6:
 	RET
 
 constants:
-	VMOVUPS table7cd59b78<>+0(SB), Z31
-	VMOVUPS table8ddf3a16<>+0(SB), Z30
-	VMOVUPS tabled7548e47<>+0(SB), Z29
-	VMOVUPS tableb5b57328<>+0(SB), Z28
-	VMOVUPS table5370da18<>+0(SB), Z27
-	VMOVUPS tablef086e319<>+0(SB), Z26
-	VMOVUPS table21315b0f<>+0(SB), Z25
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tablef086e319<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS table7cd59b78<>+0(SB), Z28
+	VMOVUPS table8ddf3a16<>+0(SB), Z27
+	VMOVUPS tabled7548e47<>+0(SB), Z26
+	VMOVUPS tableb5b57328<>+0(SB), Z25
 	JMP     start
 
 // func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -54924,11 +61181,10 @@ TEXT ·stripVNNIIQ4XS(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
 	VBROADCASTI32X4  8(BX), Z1
@@ -54963,14 +61219,15 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
 	VPANDD           64(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
+	PREFETCHT0       1024(BX)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
 	VPANDD           192(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
@@ -54978,16 +61235,17 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
+	PREFETCHT0       1024(SI)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55035,7 +61293,6 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
-	PREFETCHT1       64(BX)(R11*1)
 	VBROADCASTI32X4  24(BX), Z1
 	VINSERTI32X4     $0x01, 24(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 24(DI), Z1, Z1
@@ -55068,31 +61325,33 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    40(R10), Z1, Z2
+	PREFETCHT0       1024(SI)(AX*2)
 	VPANDD           640(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    44(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           704(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    48(R10), Z1, Z2
+	PREFETCHT0       1024(DI)
 	VPANDD           768(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    52(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
 	VPSRLD           $0x04, 576(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    56(R10), Z1, Z2
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, 640(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    60(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
 	VPSRLD           $0x04, 704(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    64(R10), Z1, Z2
-	PREFETCHT1       128(BX)(R11*1)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 768(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55141,14 +61400,15 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    80(R10), Z1, Z2
-	PREFETCHT1       128(SI)(R11*1)
+	PREFETCHT0       1024(R8)
 	VPANDD           896(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    84(R10), Z1, Z2
+	PREFETCHT0       1024(R8)(AX*1)
 	VPANDD           960(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    88(R10), Z1, Z2
-	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
 	VPANDD           1024(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    92(R10), Z1, Z2
@@ -55156,16 +61416,17 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    96(R10), Z1, Z2
-	PREFETCHT1       128(R8)(R11*1)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 896(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    100(R10), Z1, Z2
+	PREFETCHT0       1088(BX)
 	VPSRLD           $0x04, 960(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    104(R10), Z1, Z2
-	PREFETCHT1       192(BX)(R11*1)
+	PREFETCHT0       1088(BX)(AX*1)
 	VPSRLD           $0x04, 1024(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55182,7 +61443,6 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 112(R10), Z2, Z0
-	PREFETCHT1       192(SI)(R11*1)
 	VBROADCASTI32X4  56(BX), Z1
 	VINSERTI32X4     $0x01, 56(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 56(DI), Z1, Z1
@@ -55215,31 +61475,33 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    120(R10), Z1, Z2
+	PREFETCHT0       1088(BX)(AX*2)
 	VPANDD           1152(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    124(R10), Z1, Z2
-	PREFETCHT1       192(DI)(R11*1)
+	PREFETCHT0       1088(BX)(CX*1)
 	VPANDD           1216(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    128(R10), Z1, Z2
+	PREFETCHT0       1088(SI)
 	VPANDD           1280(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    132(R10), Z1, Z2
-	PREFETCHT1       192(R8)(R11*1)
 	VPSRLD           $0x04, 1088(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    136(R10), Z1, Z2
+	PREFETCHT0       1088(SI)(AX*1)
 	VPSRLD           $0x04, 1152(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    140(R10), Z1, Z2
-	PREFETCHT1       256(BX)(R11*1)
+	PREFETCHT0       1088(SI)(AX*2)
 	VPSRLD           $0x04, 1216(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    144(R10), Z1, Z2
-	PREFETCHT1       256(SI)(R11*1)
+	PREFETCHT0       1088(SI)(CX*1)
 	VPSRLD           $0x04, 1280(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55288,14 +61550,15 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    160(R10), Z1, Z2
-	PREFETCHT1       256(DI)(R11*1)
+	PREFETCHT0       1088(DI)
 	VPANDD           1408(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    164(R10), Z1, Z2
+	PREFETCHT0       1088(DI)(AX*1)
 	VPANDD           1472(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    168(R10), Z1, Z2
-	PREFETCHT1       256(R8)(R11*1)
+	PREFETCHT0       1088(DI)(AX*2)
 	VPANDD           1536(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    172(R10), Z1, Z2
@@ -55303,16 +61566,17 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    176(R10), Z1, Z2
-	PREFETCHT1       320(BX)(R11*1)
+	PREFETCHT0       1088(DI)(CX*1)
 	VPSRLD           $0x04, 1408(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    180(R10), Z1, Z2
+	PREFETCHT0       1088(R8)
 	VPSRLD           $0x04, 1472(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    184(R10), Z1, Z2
-	PREFETCHT1       320(SI)(R11*1)
+	PREFETCHT0       1088(R8)(AX*1)
 	VPSRLD           $0x04, 1536(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55329,7 +61593,6 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 192(R10), Z2, Z0
-	PREFETCHT1       320(DI)(R11*1)
 	VBROADCASTI32X4  88(BX), Z1
 	VINSERTI32X4     $0x01, 88(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 88(DI), Z1, Z1
@@ -55362,31 +61625,33 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    200(R10), Z1, Z2
+	PREFETCHT0       1088(R8)(AX*2)
 	VPANDD           1664(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    204(R10), Z1, Z2
-	PREFETCHT1       320(R8)(R11*1)
+	PREFETCHT0       1088(R8)(CX*1)
 	VPANDD           1728(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    208(R10), Z1, Z2
+	PREFETCHT0       1152(BX)
 	VPANDD           1792(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    212(R10), Z1, Z2
-	PREFETCHT1       384(BX)(R11*1)
 	VPSRLD           $0x04, 1600(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    216(R10), Z1, Z2
+	PREFETCHT0       1152(BX)(AX*1)
 	VPSRLD           $0x04, 1664(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    220(R10), Z1, Z2
-	PREFETCHT1       384(SI)(R11*1)
+	PREFETCHT0       1152(BX)(AX*2)
 	VPSRLD           $0x04, 1728(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    224(R10), Z1, Z2
-	PREFETCHT1       384(DI)(R11*1)
+	PREFETCHT0       1152(BX)(CX*1)
 	VPSRLD           $0x04, 1792(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55435,14 +61700,15 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    240(R10), Z1, Z2
-	PREFETCHT1       384(R8)(R11*1)
+	PREFETCHT0       1152(SI)
 	VPANDD           1920(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    244(R10), Z1, Z2
+	PREFETCHT0       1152(SI)(AX*1)
 	VPANDD           1984(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    248(R10), Z1, Z2
-	PREFETCHT1       448(BX)(R11*1)
+	PREFETCHT0       1152(SI)(AX*2)
 	VPANDD           2048(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    252(R10), Z1, Z2
@@ -55450,16 +61716,17 @@ single:
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    256(R10), Z1, Z2
-	PREFETCHT1       448(SI)(R11*1)
+	PREFETCHT0       1152(SI)(CX*1)
 	VPSRLD           $0x04, 1920(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    260(R10), Z1, Z2
+	PREFETCHT0       1152(DI)
 	VPSRLD           $0x04, 1984(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    264(R10), Z1, Z2
-	PREFETCHT1       448(DI)(R11*1)
+	PREFETCHT0       1152(DI)(AX*1)
 	VPSRLD           $0x04, 2048(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55476,7 +61743,6 @@ single:
 	VCVTDQ2PS        Z2, Z2
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 272(R10), Z2, Z0
-	PREFETCHT1       448(R8)(R11*1)
 	VBROADCASTI32X4  120(BX), Z1
 	VINSERTI32X4     $0x01, 120(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 120(DI), Z1, Z1
@@ -55509,31 +61775,33 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    280(R10), Z1, Z2
+	PREFETCHT0       1152(DI)(AX*2)
 	VPANDD           2176(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    284(R10), Z1, Z2
-	PREFETCHT1       512(BX)(R11*1)
+	PREFETCHT0       1152(DI)(CX*1)
 	VPANDD           2240(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    288(R10), Z1, Z2
+	PREFETCHT0       1152(R8)
 	VPANDD           2304(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    292(R10), Z1, Z2
-	PREFETCHT1       512(SI)(R11*1)
 	VPSRLD           $0x04, 2112(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    296(R10), Z1, Z2
+	PREFETCHT0       1152(R8)(AX*1)
 	VPSRLD           $0x04, 2176(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    300(R10), Z1, Z2
-	PREFETCHT1       512(DI)(R11*1)
+	PREFETCHT0       1152(R8)(AX*2)
 	VPSRLD           $0x04, 2240(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    304(R10), Z1, Z2
-	PREFETCHT1       512(R8)(R11*1)
+	PREFETCHT0       1152(R8)(CX*1)
 	VPSRLD           $0x04, 2304(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -55551,14 +61819,14 @@ single:
 	VMULPS           Z1, Z2, Z2
 	VFMADD231PS.BCST 312(R10), Z2, Z0
 	LEAQ             320(R10), R10
-	ADDQ             $0x00000198, R11
 	ADDQ             $0x00000088, BX
 	ADDQ             $0x00000088, SI
 	ADDQ             $0x00000088, DI
 	ADDQ             $0x00000088, R8
 	SUBQ             $0x00000100, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -56273,11 +62541,10 @@ TEXT ·stripAVXVNNIIQ4XS(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
 	VBROADCASTI128 8(BX), Y1
@@ -56313,13 +62580,13 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56333,6 +62600,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56347,7 +62615,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56429,7 +62697,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   44(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        352(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56449,6 +62717,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   56(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        320(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56456,7 +62725,6 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   60(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
 	VMOVUPS        352(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56464,6 +62732,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   64(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        384(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56514,13 +62783,13 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   80(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(BX)(R9*1)
 	VMOVUPS        448(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   84(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        480(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56540,7 +62809,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   96(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     128(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        448(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56555,6 +62824,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   104(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)
 	VMOVUPS        512(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56578,7 +62848,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   112(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     192(BX)(R9*1)
 	VBROADCASTI128 56(BX), Y1
 	VINSERTI128    $0x01, 56(SI), Y1, Y1
 	VBROADCASTI128 56(BX)(AX*1), Y2
@@ -56612,6 +62881,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   124(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*1)
 	VMOVUPS        608(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56624,7 +62894,6 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   132(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     192(SI)(R9*1)
 	VMOVUPS        544(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56632,6 +62901,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   136(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(BX)(AX*2)
 	VMOVUPS        576(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56646,7 +62916,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   144(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(BX)(R9*1)
+	PREFETCHT0     1088(BX)(CX*1)
 	VMOVUPS        640(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56703,13 +62973,13 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   164(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)
 	VMOVUPS        736(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   168(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     256(SI)(R9*1)
 	VMOVUPS        768(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56723,6 +62993,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   176(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1088(SI)(AX*1)
 	VMOVUPS        704(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56737,7 +63008,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   184(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(BX)(R9*1)
+	PREFETCHT0     1088(SI)(AX*2)
 	VMOVUPS        768(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56794,7 +63065,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   204(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     320(SI)(R9*1)
+	PREFETCHT0     1088(SI)(CX*1)
 	VMOVUPS        864(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56814,6 +63085,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   216(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)
 	VMOVUPS        832(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56821,7 +63093,6 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   220(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(BX)(R9*1)
 	VMOVUPS        864(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56829,6 +63100,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   224(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*1)
 	VMOVUPS        896(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56879,13 +63151,13 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   240(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     384(SI)(R9*1)
 	VMOVUPS        960(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   244(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(BX)(AX*2)
 	VMOVUPS        992(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56905,7 +63177,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   256(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     448(BX)(R9*1)
+	PREFETCHT0     1152(BX)(CX*1)
 	VMOVUPS        960(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56920,6 +63192,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   264(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(SI)
 	VMOVUPS        1024(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56943,7 +63216,6 @@ single:
 	VMULPS         Y1, Y2, Y2
 	VBROADCASTSS   272(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
-	PREFETCHT1     448(SI)(R9*1)
 	VBROADCASTI128 120(BX), Y1
 	VINSERTI128    $0x01, 120(SI), Y1, Y1
 	VBROADCASTI128 120(BX)(AX*1), Y2
@@ -56977,6 +63249,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   284(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(SI)(AX*1)
 	VMOVUPS        1120(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table842ec567<>+0(SB), Y3
@@ -56989,7 +63262,6 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   292(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(BX)(R9*1)
 	VMOVUPS        1056(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -56997,6 +63269,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   296(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1152(SI)(AX*2)
 	VMOVUPS        1088(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -57011,7 +63284,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   304(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     512(SI)(R9*1)
+	PREFETCHT0     1152(SI)(CX*1)
 	VMOVUPS        1152(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -57036,12 +63309,12 @@ single:
 	VBROADCASTSS   312(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           320(R8), R8
-	ADDQ           $0x00000198, R9
 	ADDQ           $0x00000088, BX
 	ADDQ           $0x00000088, SI
 	SUBQ           $0x00000100, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -58242,12 +64515,12 @@ start:
 	MOVQ    rows+0(FP), R10
 	CMPQ    R10, $0x01
 	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	VXORPS  Y0, Y0, Y0
 	VMOVUPS table21315b0f<>+0(SB), Y1
 	VMOVUPS table5370da18<>+0(SB), Y2
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 1(BX), Y3
 	VINSERTI128    $0x01, 1(SI), Y3, Y3
 	VBROADCASTI128 1(BX)(AX*1), Y4
@@ -58276,7 +64549,7 @@ single:
 	VXORPS         Y5, Y3, Y3
 	VPMADDUBSW     Y3, Y4, Y4
 	VPMADDWD       Y1, Y4, Y4
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VPAND          32(DX), Y2, Y3
 	VMOVDQU        tableff3884f2<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -58286,6 +64559,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(BX)(AX*2)
 	VPAND          64(DX), Y2, Y3
 	VMOVDQU        tableff3884f2<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -58295,7 +64569,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VPAND          96(DX), Y2, Y3
 	VMOVDQU        tableff3884f2<>+0(SB), Y5
 	VPSHUFB        Y3, Y5, Y3
@@ -58305,6 +64579,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -58316,7 +64591,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -58328,6 +64603,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -58339,7 +64615,7 @@ single:
 	VPMADDUBSW     Y3, Y5, Y5
 	VPMADDWD       Y1, Y5, Y5
 	VPADDD         Y5, Y4, Y4
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y3
 	VPSRLD         $0x04, Y3, Y3
 	VPAND          Y2, Y3, Y3
@@ -58386,12 +64662,12 @@ single:
 	VBROADCASTSS   32(R8), Y3
 	VFMADD231PS    Y3, Y4, Y0
 	LEAQ           72(R8), R8
-	ADDQ           $0x00000033, R9
 	ADDQ           $0x00000011, BX
 	ADDQ           $0x00000011, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 
@@ -58686,7 +64962,7 @@ constants:
 	JMP start
 
 // func stripWideMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
-// Requires: AVX, AVX512BW, AVX512F, MMX+
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideMXFP4(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
 	MOVQ scratch+56(FP), DX
@@ -58701,6 +64977,167 @@ TEXT ·stripWideMXFP4(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
+
+single:
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
+	VBROADCASTI32X4  1(BX), Z1
+	VINSERTI32X4     $0x01, 1(SI), Z1, Z1
+	VINSERTI32X4     $0x02, 1(DI), Z1, Z1
+	VINSERTI32X4     $0x03, 1(R8), Z1, Z1
+	VBROADCASTI32X4  1(BX)(AX*1), Z2
+	VINSERTI32X4     $0x01, 1(SI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x02, 1(DI)(AX*1), Z2, Z2
+	VINSERTI32X4     $0x03, 1(R8)(AX*1), Z2, Z2
+	VBROADCASTI32X4  1(BX)(AX*2), Z3
+	VINSERTI32X4     $0x01, 1(SI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x02, 1(DI)(AX*2), Z3, Z3
+	VINSERTI32X4     $0x03, 1(R8)(AX*2), Z3, Z3
+	VBROADCASTI32X4  1(BX)(CX*1), Z4
+	VINSERTI32X4     $0x01, 1(SI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 1(DI)(CX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 1(R8)(CX*1), Z4, Z4
+	VPUNPCKLDQ       Z2, Z1, Z5
+	VPUNPCKLDQ       Z4, Z3, Z6
+	VPUNPCKHDQ       Z2, Z1, Z1
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKLQDQ      Z6, Z5, Z2
+	VPUNPCKHQDQ      Z6, Z5, Z4
+	VPUNPCKLQDQ      Z3, Z1, Z5
+	VPUNPCKHQDQ      Z3, Z1, Z3
+	VMOVUPS          Z2, (DX)
+	VMOVUPS          Z4, 64(DX)
+	VMOVUPS          Z5, 128(DX)
+	VMOVUPS          Z3, 192(DX)
+	VPANDD           (DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     (R10), Z2
+	VPXORD.BCST      40(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z2, Z2
+	VPMADDWD         Z29, Z2, Z2
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
+	VPANDD           64(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     4(R10), Z3
+	VPXORD.BCST      44(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
+	VPANDD           128(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     8(R10), Z3
+	VPXORD.BCST      48(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
+	VPANDD           192(DX), Z31, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     12(R10), Z3
+	VPXORD.BCST      52(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
+	VPSRLD           $0x04, (DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     16(R10), Z3
+	VPXORD.BCST      56(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
+	VPSRLD           $0x04, 64(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     20(R10), Z3
+	VPXORD.BCST      60(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
+	VPSRLD           $0x04, 128(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     24(R10), Z3
+	VPXORD.BCST      64(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
+	VPSRLD           $0x04, 192(DX), Z1
+	VPANDD           Z31, Z1, Z1
+	VPSHUFB          Z1, Z30, Z1
+	VBROADCASTSS     28(R10), Z3
+	VPXORD.BCST      68(R10), Z1, Z1
+	VPMADDUBSW       Z1, Z3, Z3
+	VPMADDWD         Z29, Z3, Z3
+	VPADDD           Z3, Z2, Z2
+	VBROADCASTI32X4  (BX), Z1
+	VINSERTI32X4     $0x01, (SI), Z1, Z1
+	VINSERTI32X4     $0x02, (DI), Z1, Z1
+	VINSERTI32X4     $0x03, (R8), Z1, Z1
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z1, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKHDQ       Z3, Z1, Z1
+	VPUNPCKHDQ       Z5, Z4, Z4
+	VPUNPCKLQDQ      Z7, Z6, Z3
+	VPUNPCKHQDQ      Z7, Z6, Z5
+	VPUNPCKLQDQ      Z4, Z1, Z6
+	VPUNPCKHQDQ      Z4, Z1, Z4
+	VMOVUPS          Z3, 256(DX)
+	VMOVUPS          Z5, 320(DX)
+	VMOVUPS          Z6, 384(DX)
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           256(DX), Z28, Z1
+	VPADDD           Z27, Z1, Z3
+	VPSLLD           $0x15, Z3, Z3
+	VPSUBD           Z27, Z1, Z1
+	VPSLLD           $0x17, Z1, Z1
+	VPMAXSD          Z3, Z1, Z1
+	VMOVUPS          Z1, 512(DX)
+	VPADDD.BCST      36(R10), Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VFMADD231PS.BCST 32(R10), Z2, Z0
+	LEAQ             72(R10), R10
+	ADDQ             $0x00000011, BX
+	ADDQ             $0x00000011, SI
+	ADDQ             $0x00000011, DI
+	ADDQ             $0x00000011, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
+	VZEROUPPER
+	RET
+
+batch:
 	ADDQ BX, R11
 
 block:
@@ -58737,10 +65174,10 @@ block:
 	VMOVUPS         Z3, 64(DX)
 	VMOVUPS         Z4, 128(DX)
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
-	VPADDD          Z30, Z0, Z1
+	VPANDD          (DX), Z28, Z0
+	VPADDD          Z27, Z0, Z1
 	VPSLLD          $0x15, Z1, Z1
-	VPSUBD          Z30, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VPSLLD          $0x17, Z0, Z0
 	VPMAXSD         Z1, Z0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -58773,26 +65210,26 @@ block:
 	VMOVUPS         Z4, 384(DX)
 	VMOVUPS         Z5, 448(DX)
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z29, Z1
-	VPSHUFB         Z1, Z28, Z1
-	VPANDD          384(DX), Z29, Z2
-	VPSHUFB         Z2, Z28, Z2
-	VPANDD          448(DX), Z29, Z3
-	VPSHUFB         Z3, Z28, Z3
-	VPANDD          512(DX), Z29, Z4
-	VPSHUFB         Z4, Z28, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z29, Z5, Z5
-	VPSHUFB         Z5, Z28, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z29, Z6, Z6
-	VPSHUFB         Z6, Z28, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z29, Z7, Z7
-	VPSHUFB         Z7, Z28, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z29, Z8, Z8
-	VPSHUFB         Z8, Z28, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -58812,10 +65249,10 @@ by4:
 	VBROADCASTSS 216(R10), Z12
 	VPXORD.BCST  256(R10), Z1, Z13
 	VPMADDUBSW   Z13, Z12, Z12
-	VPMADDWD     Z27, Z9, Z9
-	VPMADDWD     Z27, Z10, Z10
-	VPMADDWD     Z27, Z11, Z11
-	VPMADDWD     Z27, Z12, Z12
+	VPMADDWD     Z29, Z9, Z9
+	VPMADDWD     Z29, Z10, Z10
+	VPMADDWD     Z29, Z11, Z11
+	VPMADDWD     Z29, Z12, Z12
 	VBROADCASTSS 4(R10), Z13
 	VPXORD.BCST  44(R10), Z2, Z14
 	VPMADDUBSW   Z14, Z13, Z13
@@ -58828,13 +65265,13 @@ by4:
 	VBROADCASTSS 220(R10), Z16
 	VPXORD.BCST  260(R10), Z2, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 8(R10), Z13
 	VPXORD.BCST  48(R10), Z3, Z14
@@ -58848,13 +65285,13 @@ by4:
 	VBROADCASTSS 224(R10), Z16
 	VPXORD.BCST  264(R10), Z3, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 12(R10), Z13
 	VPXORD.BCST  52(R10), Z4, Z14
@@ -58868,13 +65305,13 @@ by4:
 	VBROADCASTSS 228(R10), Z16
 	VPXORD.BCST  268(R10), Z4, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 16(R10), Z13
 	VPXORD.BCST  56(R10), Z5, Z14
@@ -58888,13 +65325,13 @@ by4:
 	VBROADCASTSS 232(R10), Z16
 	VPXORD.BCST  272(R10), Z5, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 20(R10), Z13
 	VPXORD.BCST  60(R10), Z6, Z14
@@ -58908,13 +65345,13 @@ by4:
 	VBROADCASTSS 236(R10), Z16
 	VPXORD.BCST  276(R10), Z6, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 24(R10), Z13
 	VPXORD.BCST  64(R10), Z7, Z14
@@ -58928,13 +65365,13 @@ by4:
 	VBROADCASTSS 240(R10), Z16
 	VPXORD.BCST  280(R10), Z7, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VBROADCASTSS 28(R10), Z13
 	VPXORD.BCST  68(R10), Z8, Z14
@@ -58948,13 +65385,13 @@ by4:
 	VBROADCASTSS 244(R10), Z16
 	VPXORD.BCST  284(R10), Z8, Z17
 	VPMADDUBSW   Z17, Z16, Z16
-	VPMADDWD     Z27, Z13, Z13
+	VPMADDWD     Z29, Z13, Z13
 	VPADDD       Z13, Z9, Z9
-	VPMADDWD     Z27, Z14, Z14
+	VPMADDWD     Z29, Z14, Z14
 	VPADDD       Z14, Z10, Z10
-	VPMADDWD     Z27, Z15, Z15
+	VPMADDWD     Z29, Z15, Z15
 	VPADDD       Z15, Z11, Z11
-	VPMADDWD     Z27, Z16, Z16
+	VPMADDWD     Z29, Z16, Z16
 	VPADDD       Z16, Z12, Z12
 	VPADDD.BCST  36(R10), Z9, Z9
 	VPADDD.BCST  108(R10), Z10, Z10
@@ -58994,41 +65431,41 @@ by1:
 	VBROADCASTSS (R10), Z9
 	VPXORD.BCST  40(R10), Z1, Z10
 	VPMADDUBSW   Z10, Z9, Z9
-	VPMADDWD     Z27, Z9, Z9
+	VPMADDWD     Z29, Z9, Z9
 	VBROADCASTSS 4(R10), Z10
 	VPXORD.BCST  44(R10), Z2, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 8(R10), Z10
 	VPXORD.BCST  48(R10), Z3, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 12(R10), Z10
 	VPXORD.BCST  52(R10), Z4, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 16(R10), Z10
 	VPXORD.BCST  56(R10), Z5, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 20(R10), Z10
 	VPXORD.BCST  60(R10), Z6, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 24(R10), Z10
 	VPXORD.BCST  64(R10), Z7, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VBROADCASTSS 28(R10), Z10
 	VPXORD.BCST  68(R10), Z8, Z11
 	VPMADDUBSW   Z11, Z10, Z10
-	VPMADDWD     Z27, Z10, Z10
+	VPMADDWD     Z29, Z10, Z10
 	VPADDD       Z10, Z9, Z9
 	VPADDD.BCST  36(R10), Z9, Z9
 	VCVTDQ2PS    Z9, Z9
@@ -59054,11 +65491,11 @@ after1:
 	RET
 
 constants:
-	VMOVUPS table9460889f<>+0(SB), Z31
-	VMOVUPS tabled0109f0a<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
-	VMOVUPS tableff3884f2<>+0(SB), Z28
-	VMOVUPS table21315b0f<>+0(SB), Z27
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tableff3884f2<>+0(SB), Z30
+	VMOVUPS table21315b0f<>+0(SB), Z29
+	VMOVUPS table9460889f<>+0(SB), Z28
+	VMOVUPS tabled0109f0a<>+0(SB), Z27
 	JMP     start
 
 // func stripVNNIMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -59077,14 +65514,14 @@ TEXT ·stripVNNIMXFP4(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R12
-	CMPQ    R12, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R12
-	VMOVUPS (R12), Z0
+	MOVQ   rows+0(FP), R12
+	CMPQ   R12, $0x01
+	JNE    batch
+	VXORPS Z0, Z0, Z0
 
 single:
-	PREFETCHT1       (BX)(R11*1)
+	PREFETCHT0       1024(BX)
+	PREFETCHT0       1024(BX)(AX*1)
 	VBROADCASTI32X4  1(BX), Z1
 	VINSERTI32X4     $0x01, 1(SI), Z1, Z1
 	VINSERTI32X4     $0x02, 1(DI), Z1, Z1
@@ -59117,34 +65554,41 @@ single:
 	VPSHUFB          Z1, Z30, Z1
 	VXORPS           Z2, Z2, Z2
 	VPDPBUSD.BCST    (R10), Z1, Z2
-	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT0       1024(BX)(AX*2)
+	PREFETCHT0       1024(BX)(CX*1)
 	VPANDD           64(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    4(R10), Z1, Z2
-	PREFETCHT1       (DI)(R11*1)
+	PREFETCHT0       1024(SI)
+	PREFETCHT0       1024(SI)(AX*1)
 	VPANDD           128(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    8(R10), Z1, Z2
-	PREFETCHT1       (R8)(R11*1)
+	PREFETCHT0       1024(SI)(AX*2)
+	PREFETCHT0       1024(SI)(CX*1)
 	VPANDD           192(DX), Z31, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    12(R10), Z1, Z2
-	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT0       1024(DI)
+	PREFETCHT0       1024(DI)(AX*1)
 	VPSRLD           $0x04, (DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    16(R10), Z1, Z2
-	PREFETCHT1       64(SI)(R11*1)
+	PREFETCHT0       1024(DI)(AX*2)
+	PREFETCHT0       1024(DI)(CX*1)
 	VPSRLD           $0x04, 64(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    20(R10), Z1, Z2
-	PREFETCHT1       64(DI)(R11*1)
+	PREFETCHT0       1024(R8)
+	PREFETCHT0       1024(R8)(AX*1)
 	VPSRLD           $0x04, 128(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
 	VPDPBUSD.BCST    24(R10), Z1, Z2
-	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT0       1024(R8)(AX*2)
+	PREFETCHT0       1024(R8)(CX*1)
 	VPSRLD           $0x04, 192(DX), Z1
 	VPANDD           Z31, Z1, Z1
 	VPSHUFB          Z1, Z30, Z1
@@ -59189,14 +65633,14 @@ single:
 	VMULPS           512(DX), Z2, Z2
 	VFMADD231PS.BCST 32(R10), Z2, Z0
 	LEAQ             40(R10), R10
-	ADDQ             $0x00000033, R11
 	ADDQ             $0x00000011, BX
 	ADDQ             $0x00000011, SI
 	ADDQ             $0x00000011, DI
 	ADDQ             $0x00000011, R8
 	SUBQ             $0x00000020, R9
 	JNZ              single
-	VMOVUPS          Z0, (R12)
+	MOVQ             sums+48(FP), AX
+	VMOVUPS          Z0, (AX)
 	VZEROUPPER
 	RET
 
@@ -59424,13 +65868,13 @@ TEXT ·stripAVXVNNIMXFP4(SB), NOSPLIT, $0-64
 	JMP  constants
 
 start:
-	MOVQ    rows+0(FP), R10
-	CMPQ    R10, $0x01
-	JNE     batch
-	MOVQ    sums+48(FP), R10
-	VMOVUPS (R10), Y0
+	MOVQ   rows+0(FP), R10
+	CMPQ   R10, $0x01
+	JNE    batch
+	VXORPS Y0, Y0, Y0
 
 single:
+	PREFETCHT0     1024(BX)
 	VBROADCASTI128 1(BX), Y1
 	VINSERTI128    $0x01, 1(SI), Y1, Y1
 	VBROADCASTI128 1(BX)(AX*1), Y2
@@ -59458,26 +65902,28 @@ single:
 	VXORPS         Y2, Y2, Y2
 	VBROADCASTSS   (R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (BX)(R9*1)
+	PREFETCHT0     1024(BX)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table259ee1c6<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   4(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(BX)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table259ee1c6<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   8(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     (SI)(R9*1)
+	PREFETCHT0     1024(BX)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
 	VMOVDQU        table259ee1c6<>+0(SB), Y3
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   12(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)
 	VMOVUPS        (DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -59485,7 +65931,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   16(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(BX)(R9*1)
+	PREFETCHT0     1024(SI)(AX*1)
 	VMOVUPS        32(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -59493,6 +65939,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   20(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
+	PREFETCHT0     1024(SI)(AX*2)
 	VMOVUPS        64(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -59500,7 +65947,7 @@ single:
 	VPSHUFB        Y1, Y3, Y1
 	VBROADCASTSS   24(R8), Y3
 	LONG $0x5075e2c4; BYTE $0xd3 // VPDPBUSD Y3, Y1, Y2
-	PREFETCHT1     64(SI)(R9*1)
+	PREFETCHT0     1024(SI)(CX*1)
 	VMOVUPS        96(DX), Y1
 	VPSRLD         $0x04, Y1, Y1
 	VPAND          table5370da18<>+0(SB), Y1, Y1
@@ -59543,12 +65990,12 @@ single:
 	VBROADCASTSS   32(R8), Y1
 	VFMADD231PS    Y1, Y2, Y0
 	LEAQ           40(R8), R8
-	ADDQ           $0x00000033, R9
 	ADDQ           $0x00000011, BX
 	ADDQ           $0x00000011, SI
 	SUBQ           $0x00000020, DI
 	JNZ            single
-	VMOVUPS        Y0, (R10)
+	MOVQ           sums+48(FP), AX
+	VMOVUPS        Y0, (AX)
 	VZEROUPPER
 	RET
 

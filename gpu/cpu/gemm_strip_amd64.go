@@ -12,10 +12,12 @@ const (
 	stripRows    = 24      // with more rows, unpacking the weights for the tile kernels is faster
 	stripColumns = 32      // columns that a thread claims at a time
 	stripScratch = 64 * nr // scratch words for one block of each column
+	streamLength = 63      // most columns that one lane reads in a row, if A has a single row
 )
 
 // A stripKernel accumulates into sums the products of packed rows of A and weight columns. Its stride parameter is
 // the distance between columns, and its ahead parameter is the prefetch distance for the weights. Both are in bytes.
+// For a single row, it overwrites sums and ignores ahead.
 type stripKernel func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)
 
 var stripKernels = [...]struct{ narrow, wide, vnni, avxVNNI stripKernel }{
@@ -47,7 +49,25 @@ func (o *call) multiplyStrips() {
 	o.size = pick(p.m == 1, p.k, 512)
 	o.prepare(ceilDiv(p.k, o.size), (*call).packStripRows)
 	o.nextColumn.Store(0)
-	o.forBlocks(min(o.threads, ceilDiv(p.n, o.grid.width)), (*call).weightStrips)
+	multiply := (*call).weightStrips
+	if p.m == 1 {
+		multiply = (*call).weightStreams
+	}
+	o.forBlocks(min(o.threads, ceilDiv(p.n, o.grid.width)), multiply)
+}
+
+// chooseStripKernel returns the fastest kernel for the weights on this CPU, and its number of SIMD lanes.
+func (o *call) chooseStripKernel() (strip stripKernel, lanes int) {
+	use := stripKernels[o.c.B.Type]
+	switch {
+	case o.vnni:
+		return use.vnni, nr
+	case o.avx512:
+		return use.wide, nr
+	case o.avxVNNI:
+		return use.avxVNNI, nr / 2
+	}
+	return use.narrow, nr / 2
 }
 
 // packStripRows quantizes the i-th range of k of every row of A, and interleaves the rows group by group.
@@ -93,16 +113,8 @@ func packSignMagnitude(to []uint32, stride int, q []uint32) {
 // only a few columns at a time, so that all threads finish together. A thread takes its next columns before it
 // finishes the current ones, so that it can prefetch their weights.
 func (o *call) weightStrips(int) {
-	p, use, stride := &o.p, stripKernels[o.c.B.Type], o.c.B.Type.Format().Size(o.p.k)
-	strip, lanes := use.narrow, nr/2
-	switch {
-	case o.vnni:
-		strip, lanes = use.vnni, nr
-	case o.avx512:
-		strip, lanes = use.wide, nr
-	case o.avxVNNI:
-		strip = use.avxVNNI
-	}
+	p, stride := &o.p, o.c.B.Type.Format().Size(o.p.k)
+	strip, lanes := o.chooseStripKernel()
 	s := o.getScratch()
 	defer o.scratch.Put(s)
 	s.sums = grow(s.sums, stripScratch+p.m*stripColumns+15)
@@ -123,4 +135,43 @@ func (o *call) weightStrips(int) {
 			p.storeSIMD(r, lo, sums[r*stripColumns:][lo-first:stripColumns])
 		}
 	}
+}
+
+// weightStreams is like weightStrips for a single row, whose speed is limited by memory. A core reads memory fastest
+// from several long sequential streams. Each SIMD lane therefore gets its own run of consecutive columns, and the
+// columns of one strip lie a run apart.
+func (o *call) weightStreams(int) {
+	p, stride := &o.p, o.c.B.Type.Format().Size(o.p.k)
+	strip, lanes := o.chooseStripKernel()
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.sums = grow(s.sums, stripScratch+lanes+streamLength*lanes+15)
+	free := aligned(s.sums)
+	byLane, byColumn := free[stripScratch:][:lanes], free[stripScratch+lanes:]
+	for !stopped(o.stop) {
+		lo, run := o.takeRuns(lanes)
+		if lo >= p.n {
+			return
+		}
+		first := min(lo, p.n-run*lanes) // The last range of columns overlaps the previous one.
+		for j := range run {
+			strip(1, p.k, &bitsOf(p.a.v)[0], &asBytes(o.b)[(first+j)*stride], run*stride, 0, &byLane[0], &free[0])
+			for lane, sum := range byLane {
+				byColumn[lane*run+j] = sum
+			}
+		}
+		p.storeSIMD(0, lo, byColumn[lo-first:run*lanes])
+	}
+}
+
+// takeRuns claims a run of columns for each lane, and returns the first column and the length of a run. Runs get
+// shorter as the columns run out, so that all threads finish together. Their length is odd, so that the lanes' addresses
+// do not fall into the same cache set.
+func (o *call) takeRuns(lanes int) (lo, run int) {
+	left := o.p.n - int(o.nextColumn.Load())
+	run = max(1, min(streamLength, left/lanes/(o.threads+1)))
+	if run%2 == 0 {
+		run--
+	}
+	return int(o.nextColumn.Add(int64(run*lanes))) - run*lanes, run
 }

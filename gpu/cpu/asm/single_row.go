@@ -13,18 +13,24 @@ import (
 
 const lowNibbles = 0x0f0f0f0f
 
+// streamAhead is the distance in bytes at which each SIMD lane prefetches its weights. What 16 lanes have prefetched
+// fits in half of an L1 cache.
+const streamAhead = 1024
+
 // forSingleRow emits the loop for one row. With AVX2, the loop would wait for its own loads, of which a CPU does two in
 // a cycle. It therefore keeps the commonest constants in registers.
-func (c *columnDecoder) forSingleRow(k, a, ahead reg.Register, sum reg.VecVirtual) {
-	if !c.vnni {
+func (c *columnDecoder) forSingleRow(k, a reg.Register, sum reg.VecVirtual) {
+	if c.isPlainAVX2() {
 		c.pinned = map[int]reg.VecVirtual{}
 		for _, word := range c.commonestConstants() {
 			c.pinned[word] = result(VMOVUPS, c.table(all(word)))
 		}
 	}
-	c.forBlocks("single", k, func() { c.singleRowBlock(a, ahead, sum) })
+	c.forBlocks("single", k, func() { c.singleRowBlock(a, sum) })
 	c.pinned = nil
 }
+
+func (r *decoder) isPlainAVX2() bool { return !r.wide && !r.vnni }
 
 func (c *columnDecoder) commonestConstants() []int {
 	words := []int{pairOfOnes}
@@ -38,11 +44,11 @@ func (c *columnDecoder) commonestConstants() []int {
 }
 
 // singleRowBlock is like block for one row. The code has no branches.
-func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual) {
+func (c *columnDecoder) singleRowBlock(a reg.Register, sum reg.VecVirtual) {
 	groups := c.Elements / c.Group
 	g := group{decoder: c.decoder, ints: make([]reg.VecVirtual, c.Group/4), a: a}
-	prefetch := c.prefetcher(ahead)
-	if c.t == kernel.Q4K && !c.vnni {
+	prefetch := c.prefetcher()
+	if c.t == kernel.Q4K && c.isPlainAVX2() {
 		for i := 0; i < groups; i += 2 {
 			low, high := c.nibbleProducts(g, i, prefetch)
 			c.addScaled(g, i, low, sum)
@@ -54,20 +60,19 @@ func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual
 		}
 	}
 	LEAQ(g.word(groups, 0), a)
-	ADDQ(U32(3*c.Bytes), ahead) // A stream advances by four blocks, and its column by one.
 }
 
 // prefetcher returns a function that emits the prefetches which are due before n more weights of each column are
-// multiplied. The prefetches are thus spread evenly over a block. They form one sequential stream for every four
-// columns, and ahead is the offset of that stream from those columns.
-func (c *columnDecoder) prefetcher(ahead reg.Register) func(n int) {
-	streams := len(c.fours)
-	lines := (4*c.Bytes + 63) / 64 * streams
+// multiplied, so that they are spread evenly over a block. Near the end of a column they reach into the next one, which
+// the caller gives to the same lane.
+func (c *columnDecoder) prefetcher() func(n int) {
+	lanes := c.size() / 4
+	lines := (c.Bytes + 63) / 64 * lanes
 	var line, weights int
 	return func(n int) {
 		weights += n
 		for ; line < weights*lines/c.Elements; line++ {
-			PREFETCHT1(Mem{Base: c.fours[line%streams], Index: ahead, Scale: 1, Disp: line / streams * 64})
+			PREFETCHT0(c.at(line%lanes, streamAhead+line/lanes*64))
 		}
 	}
 }

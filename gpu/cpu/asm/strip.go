@@ -14,8 +14,8 @@ const stripColumns, stripScratch = 32, 1024
 
 // strip emits a matmul kernel that multiplies any number of activation rows by quantized weights, reading the weights
 // in their stored format. It decodes 16 or 32 weights per matrix column into registers and multiplies them by every
-// row before it decodes more. Weights are prefetched in address order. The results are bit-identical to those of the
-// tile kernel, which needs the weights unpacked first.
+// row before it decodes more. The results are bit-identical to those of the tile kernel, which needs the weights
+// unpacked first.
 func (r *decoder) strip() {
 	function(r.name("strip", r.Name),
 		"func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
@@ -29,16 +29,13 @@ func (r *decoder) strip() {
 	k, a, ahead := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("ahead"), GP64())
 	JMP(LabelRef("constants"))
 	Label("start")
-	if r.vnni || !r.wide {
-		CMPQ(Load(Param("rows"), GP64()), U8(1))
-		JNE(LabelRef("batch"))
-		sums, sum := Load(Param("sums"), GP64()), r.vector()
-		VMOVUPS(at(sums, 0), sum)
-		c.forSingleRow(k, a, ahead, sum)
-		VMOVUPS(sum, at(sums, 0))
-		finish()
-		Label("batch")
-	}
+	CMPQ(Load(Param("rows"), GP64()), U8(1))
+	JNE(LabelRef("batch"))
+	sum := r.zero()
+	c.forSingleRow(k, a, sum)
+	VMOVUPS(sum, at(Load(Param("sums"), GP64()), 0))
+	finish()
+	Label("batch")
 	ADDQ(c.fours[0], ahead)
 	c.forBlocks("block", k, func() { c.block(a, ahead) })
 	finish()
