@@ -64,7 +64,7 @@ class Dataflow:
             self.writes.append([])
             return
         args, kwargs = arguments(call, int, int)
-        written: list[Any] = written_tensors(call.op, dict(zip(schema.names, args), **kwargs))
+        written: list[Any] = written_tensors(call.op, args, kwargs)
         self.reads.append([self.bases[number] for number in operands])
         self.writes.append([self.bases[number] for number in [*written, *results]])
         self._writers.update(dict.fromkeys(self.writes[-1], index))

@@ -8,16 +8,15 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch._subclasses.fake_tensor import FakeTensorMode
 
 from .._base.errors import Unsupported
 from .._base.tree import Structure, flatten, is_tensor
 from .environment import WhileRecording, compiling
 from .placeholder import Layout, refuse
 from .queries import Evaluator
-from .recorder import Recorder, Variables
+from .recorder import Recorder, TracedSignature, Variables
 from .recording import Query, Recording
-from .signatures import Signature
+from .signatures import SignatureCache
 from .state import State
 
 Function = Callable[[Any], Mapping[str, torch.Tensor]]
@@ -94,11 +93,10 @@ class Tracer:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
-        self._signatures: dict[Hashable, Signature] = {}
+        self._signatures = SignatureCache(TracedSignature)
 
     def new_recorder(self, variables: Variables | None = None) -> Recorder:
-        return Recorder(variables or self._state, self._fake_mode, self._signatures)
+        return Recorder(variables or self._state, self._signatures)
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
         """Runs a function within a context, and takes note of its results and of what it has done to the state."""

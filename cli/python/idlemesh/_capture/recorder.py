@@ -18,7 +18,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from .._base.errors import Unsupported
 from .._base.source import Location, describe, here
 from .._ops.aten import DATA_DEPENDENT, aten, functional_variant
-from .dataflow import Dataflow, renumbered, sliced
+from .dataflow import Dataflow, sliced
 from .foreach import call_for_each
 from .placeholder import Layout, Placeholder, Selection, is_stale, layouts_of, mark_stale, refuse, storage_id
 from .recording import (
@@ -32,12 +32,11 @@ from .recording import (
     schema_of,
 )
 from .scalars import digest, liftable
-from .signatures import EncodedCall, Signature
+from .signatures import Signature, SignatureCache, draw_seed, encode_call
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
 _MAX_DRAWN_ELEMENTS = 16  # Larger random tensors are noise for the device, not decisions of Python code.
 _DATA_DEPENDENT_ERRORS = (fake_tensor.DataDependentOutputException, fake_tensor.DynamicOutputShapeException)
-_NEEDS_VALUES = object()  # the inferred result of a call whose shapes depend on its operands' elements
 _NOISE = {"rand", "randn", "randint", "rand_like", "randn_like", "randint_like", "bernoulli_", "uniform_", "normal_"}
 
 
@@ -54,11 +53,36 @@ class Variables(Protocol):
         """Reports whether a tensor is a counter or a setting of an optimizer, which changes here."""
 
 
+class TracedSignature(Signature):
+    """The signature of a call that a traced function makes."""
+
+    def __init__(
+        self, call: Call, operands: Sequence[Layout], scalars: Sequence[float], mode: fake_tensor.FakeTensorMode
+    ) -> None:
+        """If PyTorch rejects the call, as it does for shapes that do not fit, this raises PyTorch's error."""
+        super().__init__(call, operands, scalars)
+        self.needs_elements = self.returns_elements
+        """Whether the call's results or their shapes depend on the elements of its operands."""
+        self.is_unsupported = False
+        """Whether PyTorch cannot infer the layouts of the operator's results for another reason."""
+        if self.needs_elements:
+            return
+        try:
+            self.results = layouts_of(self.infer(mode))
+        except _DATA_DEPENDENT_ERRORS:
+            self.needs_elements = True
+        except (fake_tensor.UnsupportedOperatorException, NotImplementedError):
+            self.needs_elements = self.may_need_elements
+            self.is_unsupported = not self.may_need_elements
+        else:
+            self.needs_elements = any(not isinstance(x, Layout) and x is not None for x in flattened(self.results))
+
+
 class Recorder(TorchDispatchMode):
     """Records the calls of one run. It affects only the thread that enters it."""
 
-    def __init__(self, variables: Variables, fake_mode: Any, signatures: dict[Hashable, Signature]) -> None:
-        """The FakeTensorMode infers layouts, and recorders that share their signatures do that once for each."""
+    def __init__(self, variables: Variables, signatures: SignatureCache[TracedSignature]) -> None:
+        """Recorders should share their cache of signatures, because filling it takes most of a first recording."""
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.recording = Recording()
         self.first_draw: int | None = None
@@ -70,7 +94,6 @@ class Recorder(TorchDispatchMode):
         self._dataflow = Dataflow(self.recording)
         self._variables, self._signatures = variables, signatures
         self._identity = object()
-        self._fake_mode = fake_mode
 
         # These lists are indexed by a tensor's number.
         self._storages: list[Hashable] = []
@@ -308,12 +331,16 @@ class Recorder(TorchDispatchMode):
 
     def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         lifted = liftable(op, args)
-        encoded = EncodedCall(op, lifted or args, kwargs, None if lifted is None else _is_number)
-        operands = list(map(self.number, encoded.tensors))
-        signature = self._signature_of(encoded, operands)
-        call = renumbered(encoded.call, operands.__getitem__, len(self.recording.scalars).__add__)
-        self.recording.scalars += encoded.scalars
-        if signature.results is _NEEDS_VALUES:
+        # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round.
+        templates, tensors, scalars = encode_call(lifted or args, kwargs, None if lifted is None else math.inf)
+        operands = list(map(self.number, tensors))
+        layouts = tuple(map(self.recording.layouts.__getitem__, operands))
+        signature = self._signatures.of(op, templates, layouts, scalars)
+        if signature.is_unsupported:
+            self._refuse(f"the mesh lacks the operator {op.overloadpacket}, which is used")
+        call = signature.call_on(operands, len(self.recording.scalars))
+        self.recording.scalars += scalars
+        if signature.needs_elements:
             return self._evaluate(call)
 
         written = [self._bases[operands[position]] for position in signature.written]
@@ -327,52 +354,24 @@ class Recorder(TorchDispatchMode):
         self.recording.overwritten.update(written)
         if not runs:
             self._make_stale(written)
+        if signature.resizes_operand:
+            self._refuse("the tensor that is passed as out has another shape than the result; use the result instead")
 
-        numbers: list[int | None] = []
         viewed = operands[0] if signature.is_view else None
-        layouts, values = signature.by_result(signature.results), signature.by_result(result)
-        results = [
-            self._result(layout, value, viewed, args, numbers)
-            if changed is None
-            else self._same(encoded.tensors[changed], layout, numbers)
-            for changed, layout, value in zip(signature.returned, layouts, values)
-        ]
+        values = signature.flatten(result) if runs else [None] * len(signature.created)
+        results: list[Any] = []
+        numbers: list[int | None] = []
+        for layout, value in zip(signature.created, values):
+            numbers.append(None if layout is None else len(self.recording.layouts))
+            results.append(None if layout is None else self._result(layout, value, viewed, args))
         if runs:
-            self._note_randomness(
-                call, operands, [*written, *(self._bases[n] for n in numbers if n is not None)], result
-            )
+            changed = [*written, *(self._bases[number] for number in numbers if number is not None)]
+            self._note_randomness(call, operands, changed, result)
         if runs and op is aten.empty.memory_format:
             self._unused_empties.add(self.number(results[0].zero_()))
         self.recording.calls.append(call._replace(results=tuple(numbers)))
         self.recording.locations.append(self._location())
-        if len(results) == 1:
-            return results[0]
-        return tuple(results) or None
-
-    def _signature_of(self, encoded: EncodedCall, operands: Sequence[int]) -> Signature:
-        layouts = tuple(map(self.recording.layouts.__getitem__, operands))
-        signature = self._signatures.get((encoded.call, layouts))
-        if signature is None:
-            signature = Signature(encoded, layouts)
-            signature.results = self._infer(signature)
-            self._signatures[encoded.call, layouts] = signature
-        return signature
-
-    def _infer(self, signature: Signature) -> Any:
-        """Returns the layouts of a call's results."""
-        if signature.returns_elements:
-            return _NEEDS_VALUES
-        try:
-            layouts = layouts_of(signature.infer(self._fake_mode))
-        except _DATA_DEPENDENT_ERRORS:
-            return _NEEDS_VALUES
-        except (fake_tensor.UnsupportedOperatorException, NotImplementedError):
-            if signature.may_need_elements:
-                return _NEEDS_VALUES
-            self._refuse(f"the mesh lacks the operator {signature.op.overloadpacket}, which is used")
-        if any(not isinstance(leaf, Layout) and leaf is not None for leaf in flattened(layouts)):
-            return _NEEDS_VALUES
-        return layouts
+        return signature.nest(results, tensors)
 
     def _run(self, call: Call) -> Any:
         args, kwargs = arguments(call, self._values.__getitem__, self.recording.scalars.__getitem__)
@@ -394,14 +393,8 @@ class Recorder(TorchDispatchMode):
                 mark_stale(value)
         self._stale.update(bases)
 
-    def _result(self, layout: Any, value: Any, viewed: int | None, args: Sequence[Any], numbers: list[Any]) -> Any:
-        """Returns a new result, or a list of them, and appends their numbers."""
-        if isinstance(layout, list):
-            values = value or [None] * len(layout)
-            return [self._result(item, known, viewed, args, numbers) for item, known in zip(layout, values)]
-        if layout is None:
-            numbers.append(None)
-            return None
+    def _result(self, layout: Layout, value: torch.Tensor | None, viewed: int | None, args: Sequence[Any]) -> Any:
+        """Returns a new result under the next number. It has elements only if the call has run and given it a value."""
         if viewed is not None:
             tensor = self._view_of(viewed, layout, args[0]) if value is None else value
             number = self._new(layout, self._storages[viewed], value, self._bases[viewed])
@@ -409,15 +402,7 @@ class Recorder(TorchDispatchMode):
             tensor = Placeholder(layout, object()) if value is None else value
             number = self._new(layout, storage_id(tensor), value)
             self.recording.bytes += math.prod(layout.shape) * layout.dtype.itemsize
-        numbers.append(number)
         return self._bind(tensor, number)
-
-    def _same(self, tensor: torch.Tensor, layout: Layout, numbers: list[Any]) -> torch.Tensor:
-        """Returns the result of a call in place."""
-        if layout.shape != tensor.shape:
-            self._refuse("the tensor that is passed as out has another shape than the result; use the result instead")
-        numbers.append(None)
-        return tensor
 
     def _draw(self, call: Call, signature: Signature, runs: bool) -> tuple[Call, bool]:
         """Prepares a random call, and reports whether it also runs here in case Python reads its result."""
@@ -429,14 +414,15 @@ class Recorder(TorchDispatchMode):
             return call, True
 
         # Activation checkpointing sets the generator back, so equal numbers mean that the call is a repetition.
-        stream = int(torch.randint(2**62, ()))
+        stream = draw_seed()
         self.first_draw = self.first_draw or stream
         if stream not in self._streams:
             self._streams[stream] = len(self.recording.calls), signature
             return call, runs and signature.result_elements <= _MAX_DRAWN_ELEMENTS and len(signature.returned) == 1
         earlier, earlier_signature = self._streams[stream]
         is_noise = call.op.overloadpacket.__name__ in _NOISE and call.op is not aten.bernoulli_.Tensor
-        if earlier_signature is not signature or not is_noise:
+        is_same_call = (earlier_signature.call, earlier_signature.operands) == (signature.call, signature.operands)
+        if not is_same_call or not is_noise:
             self._refuse("the random generator was set back, but the mesh cannot draw the same numbers again for")
         return call._replace(repeats=earlier), runs and earlier in self._draws
 
@@ -460,7 +446,3 @@ class Recorder(TorchDispatchMode):
 def _is_composite(op: Any) -> bool:
     has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
     return torch.is_inference_mode_enabled() and has_kernel(op.name(), "CompositeImplicitAutograd")
-
-
-def _is_number(x: Any) -> bool:
-    return type(x) in (int, float)

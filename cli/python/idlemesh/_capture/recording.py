@@ -1,13 +1,14 @@
 """The ATen calls of one run of a function, in a form that can be compared and replayed."""
 
 import functools
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 import torch
 
 from .._base.source import Location, describe
+from .._ops.aten import written_arguments
 from .placeholder import Layout
 
 # The arguments of a call are stored as templates. A template is a hashable value, or a tuple that starts with a tag.
@@ -16,6 +17,7 @@ SCALAR = "scalar"  # (SCALAR, an index into Recording.scalars, int or float)
 LIST = "list"  # (LIST, template, ...)
 FLOAT = "float"  # (FLOAT, the result of hex), so that NaN equals itself and 1.0 differs from 1
 BOOL = "bool"  # (BOOL, the value), so that True differs from 1
+COMPLEX = "complex"  # (COMPLEX, the value), so that 1 + 0j differs from 1
 
 
 class Input(NamedTuple):
@@ -163,7 +165,7 @@ class Schema(NamedTuple):
 @functools.cache
 def schema_of(op: Any) -> Schema:
     declared = op._schema
-    written = {arg.name: arg.alias_info for arg in declared.arguments if arg.alias_info and arg.alias_info.is_write}
+    written = {arg.name: arg.alias_info for arg in declared.arguments if arg.name in written_arguments(op)}
 
     def returned(result: Any) -> str | None:
         if not (result.alias_info and result.alias_info.is_write):
@@ -179,9 +181,11 @@ def schema_of(op: Any) -> Schema:
     )
 
 
-def written_tensors(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
+def written_tensors(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[torch.Tensor]:
     """Returns the tensors that a call changes. Batch norm's schema hides that it changes the running statistics."""
-    names = schema_of(op).written
+    schema = schema_of(op)
+    given = dict(zip(schema.names, args), **kwargs)
+    names = schema.written
     if op is torch.ops.aten.native_batch_norm.default and given["training"]:
         names = ("running_mean", "running_var")
     return [tensor for name in names for tensor in flattened(given.get(name)) if tensor is not None]

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import torch
+from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.utils import _pytree as pytree
 from torch.utils._python_dispatch import _disable_current_modes
 
@@ -18,21 +19,20 @@ from .._base.source import Location, here
 from .._capture.foreach import call_for_each
 from .._capture.function import dense_layout
 from .._capture.placeholder import Layout
-from .._capture.recording import flattened, schema_of, written_tensors
-from .._capture.scalars import POWERS, formula_of, liftable
+from .._capture.recording import Call, flattened, schema_of, written_tensors
+from .._capture.scalars import LARGEST_EXACT_INTEGER, POWERS, formula_of, liftable
+from .._capture.signatures import SignatureCache, draw_seed, encode_call
 from .._ops.aten import aten, functional_variant, name_of, tensors_in
 from .buffers import Buffer, Entry, Owner, Value, Zeros
-from .calls import describe_arguments, nested_results, views_of
 from .collector import Collector
 from .executor import Executor
 from .memory import have_same_bytes, is_shared
-from .signatures import DeviceSignature, Route, is_storable
+from .signatures import DeviceSignature, Reinterpreted, Route, is_storable
 from .statistics import Statistics
 from .tensor import DeviceTensor, wrap
 
 _MAX_ENTRIES = 50_000
 _MAX_ENTRIES_AT_MODEL_CALL = 10_000  # Without no_grad, an evaluation looks like one endless forward pass.
-_MAX_SIGNATURES = 100_000
 _MAX_LOCATIONS = 200_000
 _VIEW, _QUEUE = Route.VIEW, Route.QUEUE  # Looking up an enum's member in every call would be slow.
 
@@ -64,7 +64,7 @@ class Dispatcher:
         self._process = os.getpid()
         self._plain_keys = torch._C._dispatch_tls_local_include_set(), torch._C._dispatch_tls_local_exclude_set()
         self._ids = itertools.count(1)
-        self._signatures: dict[tuple[Any, ...], DeviceSignature] = {}
+        self._signatures = SignatureCache(self._new_signature)
         self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}  # of host tensors, by their identity
         self._is_forward_open = False  # whether autograd has recorded calls whose backward pass is still to come
         self._has_backward = False  # whether a backward pass has ended since the last forward pass began
@@ -253,7 +253,7 @@ class Dispatcher:
             return self.run_on_client(op, args, kwargs, None)
         options = dict(kwargs)
         with torch._C.DisableTorchFunction():
-            seed = int(torch.randint(2**62, (), generator=options.pop("generator", None)))
+            seed = draw_seed(options.pop("generator", None))
         return self.call(op, args, options, seed=seed)
 
     def _for_each(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
@@ -287,26 +287,20 @@ class Dispatcher:
         self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], lifts: bool = False, seed: int | None = None
     ) -> Any:
         """Is the handler of an ordinary operator."""
-        key: list[Any] = [id(op)]
-        tensors: list[DeviceTensor] = []
-        scalars: list[float] = []
-        is_on_device = describe_arguments(args, lifts, key, tensors, scalars)
-        if kwargs and is_on_device:
-            key += kwargs
-            is_on_device = describe_arguments(kwargs.values(), lifts, key, tensors, scalars)
-        if not is_on_device:
-            return self._call_with_host_tensors(op, args, kwargs, lifts, seed)
+        # A larger integer stays in the signature, where it keeps its exact value at the cost of a graph of its own.
+        templates, tensors, scalars = encode_call(args, kwargs, LARGEST_EXACT_INTEGER if lifts else None)
+        keys = []
+        for tensor in tensors:
+            if type(tensor) is not DeviceTensor:
+                return self._call_with_host_tensors(op, args, kwargs, lifts, seed)
+            keys.append(tensor._value.key)
         try:
-            signature = self._signatures[tuple(key)]
-        except KeyError:
-            signature = self._new_signature(op, key, args, kwargs, lifts, tensors)
-        except TypeError:
-            signature = None
-        if signature is None:
+            signature = self._signatures.of(op, templates, tuple(keys), scalars)
+        except TypeError:  # An argument cannot be hashed.
             return self.run_on_client(op, args, kwargs, "the mesh cannot take one of its arguments")
         route = signature.route
         if route is _VIEW:
-            return views_of(signature, tensors[0])
+            return _views_of(signature, tensors[0])
         if route is _QUEUE:
             return self._enqueue(signature, tensors, scalars, seed, args, kwargs)
         if route is Route.CONSTANT:
@@ -314,20 +308,10 @@ class Dispatcher:
         return self.run_on_client(op, args, kwargs, None if route is Route.READ else _reason(tensors, kwargs))
 
     def _new_signature(
-        self,
-        op: Any,
-        key: Sequence[Any],
-        args: Sequence[Any],
-        kwargs: dict[str, Any],
-        lifts: bool,
-        tensors: list[DeviceTensor],
+        self, call: Call, keys: Sequence[Layout | Reinterpreted], scalars: Sequence[float], mode: FakeTensorMode
     ) -> DeviceSignature:
-        if len(self._signatures) == _MAX_SIGNATURES:
-            self._signatures.clear()
         with self.outside_script():
-            signature = DeviceSignature(op, args, kwargs, lifts, [tensor._value.key for tensor in tensors])
-        self._signatures[tuple(key)] = signature
-        return signature
+            return DeviceSignature(call, keys, scalars, mode)
 
     def _enqueue(
         self,
@@ -369,7 +353,7 @@ class Dispatcher:
         else:
             results = [None if layout is None else self._new(layout, next(self._ids)) for layout in signature.created]
             created = [result._value for result in results if result is not None]
-            returned = nested_results(signature, results, tensors)
+            returned = signature.nest(results, tensors)
         entries = self._executor.entries
         entries.append(Entry(signature, operands, created, scalars, seed, location))
         if len(entries) >= _MAX_ENTRIES:
@@ -403,7 +387,7 @@ class Dispatcher:
     ) -> Any:
         with torch._C.DisableTorchFunction():
             tensors = list(tensors_in([args, *kwargs.values()]))
-            written = written_tensors(op, dict(zip(schema_of(op).names, args), **kwargs))
+            written = written_tensors(op, args, kwargs)
             if any(not isinstance(tensor, DeviceTensor) for tensor in written):
                 return self.run_on_client(op, args, kwargs, None)  # The script's own tensor must be right at once.
             if self._is_before_first_use(tensors) and not _is_tracked(tensors):
@@ -443,8 +427,7 @@ class Dispatcher:
         """Waits for a call's operands, and runs it with PyTorch. With a reason, it tells the user of that cost."""
         with self.outside_script():
             own = [x for x in tensors_in([args, *kwargs.values()]) if isinstance(x, DeviceTensor)]
-            given = dict(zip(schema_of(op).names, args), **kwargs)
-            written = [x for x in written_tensors(op, given) if isinstance(x, DeviceTensor)]
+            written = [x for x in written_tensors(op, args, kwargs) if isinstance(x, DeviceTensor)]
             is_set_up = not any(x._value.buffer.is_used for x in own)
             self._fetch([x._value.buffer for x in own])
             self._fetch([x._value.buffer for x in written], will_write=True)
@@ -495,6 +478,15 @@ def can_move(tensor: torch.Tensor) -> bool:
 
 
 _is_storable = functools.cache(is_storable)
+
+
+def _views_of(signature: DeviceSignature, tensor: DeviceTensor) -> Any:
+    """Returns the results of a call that only describes parts of its operand."""
+    parent, owner = tensor._value, tensor._owner
+    if type(signature.results) is Layout:
+        return wrap(Value(parent.buffer, signature.results, parent, (signature, 0, parent.path)), owner)
+    layouts = enumerate(signature.results)
+    return [wrap(Value(parent.buffer, layout, parent, (signature, i, parent.path)), owner) for i, layout in layouts]
 
 
 def _place(host: torch.Tensor) -> tuple[int, Layout]:

@@ -10,7 +10,6 @@ from typing import Any
 import numpy as np
 
 from .._base.tree import Array
-from .._capture.dataflow import renumbered
 from .._capture.placeholder import Layout
 from .._capture.recording import Input, Recording
 from .buffers import Buffer, Entry, Value
@@ -187,7 +186,7 @@ class Segment:
             for layout in signature.created:
                 results.append(None if layout is None else len(layouts))
                 layouts += [] if layout is None else [layout]
-            call = renumbered(signature.call, operands.__getitem__, scalars.__add__)
+            call = signature.call_on(operands, scalars)
             recording.calls.append(call._replace(results=tuple(results)))
             scalars += signature.scalar_count
         recording.overwritten = set(self._structure.overwritten)

@@ -13,9 +13,8 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 
 from .._base.errors import Unsupported
 from .._capture.placeholder import Layout, layouts_of
-from .._capture.recording import SCALAR, TENSOR, flattened
-from .._capture.scalars import LARGEST_EXACT_INTEGER
-from .._capture.signatures import EncodedCall, Signature
+from .._capture.recording import SCALAR, TENSOR, Call, flattened
+from .._capture.signatures import Signature
 from .._format.onnx import type_number
 
 
@@ -35,11 +34,6 @@ class Route(Enum):
     CONSTANT = auto()  # The result is no tensor, and follows from the layouts.
 
 
-def is_lifted(x: Any) -> bool:
-    """Reports whether a number can be an input of a graph, in an operator that allows that."""
-    return type(x) is float or type(x) is int and abs(x) <= LARGEST_EXACT_INTEGER
-
-
 def is_storable(dtype: torch.dtype) -> bool:
     """Reports whether the device holds a type without losing precision."""
     try:
@@ -53,34 +47,30 @@ class DeviceSignature(Signature):
     """The signature of a script's call, with its route."""
 
     def __init__(
-        self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], lifts: bool, keys: Sequence[Layout | Reinterpreted]
+        self, call: Call, keys: Sequence[Layout | Reinterpreted], scalars: Sequence[float], mode: FakeTensorMode
     ) -> None:
         """The keys describe the tensors among the arguments, in their order."""
         operands = [key.layout if isinstance(key, Reinterpreted) else key for key in keys]
-        super().__init__(EncodedCall(op, args, kwargs, is_lifted if lifts else None), operands)
-        self.route = self._choose_route(any(isinstance(key, Reinterpreted) for key in keys))
-        self.created: list[Layout | None] = []
-        """The layout of each new tensor in the flattened result."""
-        if self.route in (Route.QUEUE, Route.VIEW) and self.returned:
-            for operand, layouts in zip(self.returned, self.by_result(self.results)):
-                self.created += flattened(layouts) if operand is None else [None]
+        super().__init__(call, operands, scalars)
+        self.route = self._choose_route(mode, any(isinstance(key, Reinterpreted) for key in keys))
         self.creates_one_tensor = self.returned == [None] and isinstance(self.results, Layout)
 
         integers: list[int] = []
-        parts = self.call.args, self.call.kwargs, tuple(operands), tuple(self.created)
-        form = str(op), _without_integers(parts, integers)
+        created = tuple(self.created) if self.route in (Route.QUEUE, Route.VIEW) else ()
+        parts = call.args, call.kwargs, tuple(operands), created
+        form = str(call.op), _without_integers(parts, integers)
         self.form = _hash(form)
         """Is equal for calls that differ only in their integers."""
         self.integers = np.array(integers, np.int64)
         """The sizes, the strides and the other integers of the call and its tensors."""
         self.checksum = _hash((form, integers))
 
-    def _choose_route(self, has_reinterpreted: bool) -> Route:
+    def _choose_route(self, mode: FakeTensorMode, has_reinterpreted: bool) -> Route:
         if self.returns_elements:
             return Route.READ
         try:
             with _without_log():
-                results = self.infer(FakeTensorMode(allow_fallback_kernels=False))
+                results = self.infer(mode)
         except Exception:  # noqa: BLE001 - The real operator then gives the result, or raises its own error.
             return Route.READ if self.may_need_elements else Route.CLIENT
         tensors = [x for x in flattened(results) if isinstance(x, torch.Tensor)]
@@ -92,14 +82,9 @@ class DeviceSignature(Signature):
         if self.is_view:
             return Route.VIEW
         dtypes = {x.dtype for x in tensors} | {x.dtype for x in self.operands}
-        if has_reinterpreted or not all(map(is_storable, dtypes)) or self._is_resized():
+        if has_reinterpreted or not all(map(is_storable, dtypes)) or self.resizes_operand:
             return Route.CLIENT
         return Route.QUEUE
-
-    def _is_resized(self) -> bool:
-        """Reports whether the call gives a tensor that it overwrites another shape, as the argument out allows."""
-        pairs = zip(self.returned, self.by_result(self.results))
-        return any(i is not None and self.operands[i].shape != layout.shape for i, layout in pairs)
 
 
 def _without_integers(x: Any, integers: list[int]) -> Any:

@@ -6,17 +6,16 @@ from dataclasses import dataclass
 from typing import Any
 
 import torch
-from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.overrides import _pop_mode_temporarily
 from torch.utils._python_dispatch import _disable_current_modes
 
 from ..._base.source import here
 from ..._capture.environment import WhileRecording
 from ..._capture.placeholder import Layout, Placeholder, is_stale, mark_stale, refuse, storage_id
-from ..._capture.recorder import Recorder
+from ..._capture.recorder import Recorder, TracedSignature
 from ..._capture.recording import LIST, TENSOR, Call, schema_of, written_tensors
 from ..._capture.scalars import require_exact
-from ..._capture.signatures import Signature
+from ..._capture.signatures import SignatureCache
 from ..._ops.aten import aten, tensors_in
 
 _MIN_REPEATED = 1 << 16  # elements
@@ -55,8 +54,8 @@ def _has_deferred(args: Sequence[Any], kwargs: dict[str, Any]) -> bool:
 class GlueRecorder(Recorder):
     """Records only the calls that depend on a placeholder. The others run, and their results become constants."""
 
-    def __init__(self, fake_mode: FakeTensorMode, signatures: dict[Hashable, Signature]) -> None:
-        super().__init__(_NoVariables(), fake_mode, signatures)
+    def __init__(self, signatures: SignatureCache[TracedSignature]) -> None:
+        super().__init__(_NoVariables(), signatures)
         self.draw: Draw = lambda op, args, kwargs: op(*args, **kwargs)
         # A real tensor is kept here with its number once the mesh writes to it. The key is its storage.
         self._adopted: dict[Hashable, tuple[torch.Tensor, int]] = {}
@@ -128,7 +127,7 @@ class GlueRecorder(Recorder):
             return self._draw_on_host(op, args, kwargs)
         if not _has_deferred(args, kwargs):
             return op(*args, **kwargs)
-        for tensor in written_tensors(op, dict(zip(schema_of(op).names, args), **kwargs)):
+        for tensor in written_tensors(op, args, kwargs):
             if not is_stale(tensor):
                 self._adopt(tensor)
         if op is aten.index.Tensor:

@@ -2,17 +2,17 @@
 
 import copy
 import functools
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 import torch
-from torch._subclasses.fake_tensor import FakeTensorMode
 
 from ..._base.errors import InvalidInput, Unsupported
 from ..._base.tree import flatten
 from ..._capture.placeholder import is_stale
-from ..._capture.signatures import Signature
+from ..._capture.recorder import TracedSignature
+from ..._capture.signatures import SignatureCache
 from ..weights import Weights
 from .components import Component, Trace
 from .glue import GlueRecorder, paused, recording
@@ -58,8 +58,7 @@ class PipelineTracer:
         self._components: dict[str, Component] = {}
         self._shadows: dict[str, Shadow] = {}
         self._find_networks()
-        self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
-        self._signatures: dict[Hashable, Signature] = {}
+        self._signatures = SignatureCache(TracedSignature)
         # These belong to the call in progress.
         self._current: PipelineCall
         self._flags: torch.Tensor | None = None
@@ -110,7 +109,7 @@ class PipelineTracer:
         arguments = {name: x.detach().clone() if isinstance(x, torch.Tensor) else x for name, x in arguments.items()}
         self._find_networks()
         pipeline = self._copy()
-        glue = GlueRecorder(self._fake_mode, self._signatures)
+        glue = GlueRecorder(self._signatures)
         if adapt:
             adapt(pipeline, glue)
         self._current = PipelineCall(glue)
