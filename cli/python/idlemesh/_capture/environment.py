@@ -25,7 +25,7 @@ from .placeholder import is_number, refuse
 from .recorder import Recorder
 
 # These functions run more of the user's code, or call attention, so the mode must stay active inside them.
-_TRANSPARENT = {Tensor.backward, torch.autograd.backward, torch.autograd.grad, F.multi_head_attention_forward}
+TRANSPARENT = {Tensor.backward, torch.autograd.backward, torch.autograd.grad, F.multi_head_attention_forward}
 # These functions can read a tensor's memory without the dispatcher, where the recorder would not see them.
 _READERS = {
     *(Tensor.tolist, Tensor.numpy, Tensor.__array__, Tensor.__dlpack__, Tensor.__reduce_ex__),
@@ -70,7 +70,7 @@ class OnCPU(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        if func in _TRANSPARENT:
+        if func in TRANSPARENT:
             with self:
                 return without_dispatch(func)(*args, **kwargs)
         if func in (Tensor.cuda, Tensor.pin_memory):
@@ -102,9 +102,7 @@ class WhileRecording(OnCPU):
             Tensor.__bool__: self._truth,
             Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
             F.scaled_dot_product_attention: attention,
-            F.cross_entropy: cross_entropy,
-            F.ctc_loss: ctc_loss,
-            torch.lstm: lstm,
+            **REPLACEMENTS,
             # Only the fused path of nn.TransformerEncoder needs a padding mask that is aligned.
             torch._nested_tensor_from_mask_left_aligned: lambda *_: False,
             Tensor._is_all_true: self._assertion,
@@ -201,12 +199,12 @@ def _stacked(data: Any) -> Tensor:
     return data.detach().reshape(()) if isinstance(data, Tensor) else torch.tensor(data)
 
 
-def ctc_loss(log_probs: Tensor, targets: Tensor, frames: Any, lengths: Any, **options: Any) -> Tensor:
+def _ctc_loss(log_probs: Tensor, targets: Tensor, frames: Any, lengths: Any, **options: Any) -> Tensor:
     """Passes the lengths as tensors. With lists, PyTorch calls an overload whose shapes it cannot infer."""
     return F.ctc_loss(log_probs, targets, torch.as_tensor(frames), torch.as_tensor(lengths), **options)
 
 
-def lstm(*args: Any) -> Any:
+def _lstm(*args: Any) -> Any:
     """Computes torch.lstm without oneDNN, which PyTorch uses unless the input is packed or the state is projected."""
     if isinstance(args[1], Tensor) or args[1][0].shape[-1] != args[1][1].shape[-1]:
         return torch.lstm(*args)
@@ -246,6 +244,10 @@ def _lstm_layer(
         h = output_gate.sigmoid() * c.tanh()
         outputs.append(h)
     return torch.stack(outputs[::order]), h, c
+
+
+REPLACEMENTS: dict[Any, Callable[..., Any]] = {F.cross_entropy: cross_entropy, F.ctc_loss: _ctc_loss, torch.lstm: _lstm}
+"""The functions of PyTorch that scripts and traced functions both replace by a form that suits the mesh."""
 
 
 class _CompilerFlags:

@@ -44,6 +44,13 @@ def adamw_step(
     return (parameter * (1 - rate * decay)).addcdiv_(first, denominator, value=-rate / correction1), moments
 
 
+def adamw_hyperparameters(
+    rate: float, beta1: float, beta2: float, epsilon: float, decay: float, step: float
+) -> list[float]:
+    """Returns the start of the row that adamw_step reads, with the bias corrections of a step that counts from 1."""
+    return [rate, beta1, beta2, epsilon, decay, 1 - beta1**step, 1 - beta2**step]
+
+
 def _step_shapes(parameter: Any, gradient: Any, row: Any, state: Any, in_place: bool) -> tuple[Any, Any]:
     return torch.empty_like(parameter), parameter.new_empty(1 if state is None else len(state), *parameter.shape)
 
@@ -127,9 +134,9 @@ class FusedOptimizer:
         if bucket.method.adds_decay:
             rows[0, _L2], decay = decay, 0
         if self.is_adam:
-            first, second = map(float, group["betas"])
+            beta1, beta2 = map(float, group["betas"])
             step = int(self.counts[bucket.parameters[0]])
-            rows[0, :_L2] = rate, first, second, group["eps"], decay, 1 - first**step, 1 - second**step
+            rows[0, :_L2] = adamw_hyperparameters(rate, beta1, beta2, group["eps"], decay, step)
         elif bucket.method.is_nesterov:  # Its step, rate * (momentum * buffer + gradient), is two calls of the kernel.
             rows[0, :2] = rate * group["momentum"], group["momentum"]
             rows[1, 0] = rate

@@ -10,11 +10,10 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from .._base.source import is_users
-from .._capture.environment import ctc_loss, lstm, on_cpu, without_dispatch
+from .._capture.environment import REPLACEMENTS, TRANSPARENT, on_cpu, without_dispatch
 from .._capture.scalars import LARGEST_EXACT_INTEGER
 from .._ops.aten import aten, tensors_in
 from .._ops.attention import attention, fits
-from .._ops.cross_entropy import cross_entropy
 from .dispatcher import Dispatcher
 from .placement import Placement
 from .tensor import CPU, DeviceTensor
@@ -77,11 +76,10 @@ class Functions(TorchFunctionMode):
         self._handlers: dict[Any, _Handler] = {getattr(Tensor, name): self._write for name in writers}
         self._handlers |= dict.fromkeys(_FILL_VALUES, self._create)
         self._handlers |= {getattr(Tensor, name): self._compare for name in _COMPARISONS}
+        self._handlers |= dict.fromkeys(TRANSPARENT, self._within_mode)
+        self._handlers |= {function: _on_device(replacement) for function, replacement in REPLACEMENTS.items()}
         self._handlers |= {
-            Tensor.backward: self._within_mode,
             torch.autograd.backward: self._backward,
-            torch.autograd.grad: self._within_mode,
-            F.multi_head_attention_forward: self._within_mode,
             Tensor.to: self._to,
             Tensor.cpu: self._cpu,
             Tensor.type: self._type,
@@ -92,9 +90,6 @@ class Functions(TorchFunctionMode):
             Tensor.share_memory_: lambda func, args, _: args[0] if type(args[0]) is DeviceTensor else func(*args),
             Tensor.data.__set__: self._set_data,  # type: ignore[attr-defined]
             F.scaled_dot_product_attention: _on_device(self._attention),
-            F.cross_entropy: _on_device(cross_entropy),
-            F.ctc_loss: _on_device(ctc_loss),
-            torch.lstm: _on_device(lstm),
             torch.tensor_split: self._with_host_indices,
             Tensor.tensor_split: self._with_host_indices,
         }

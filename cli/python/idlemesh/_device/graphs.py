@@ -184,7 +184,7 @@ class Graphs:
 
     def _merge(self, recording: Recording, slots: Slots, pattern: Pattern, box: Box) -> Graph:
         def lower_at(point: Point) -> GraphModule:
-            lowered = lower(pattern.resize(recording, point), slots, stacks_results=False)
+            lowered = lower(pattern.template.resize(recording, point), slots, stacks_results=False)
             order_unchecked(lowered.graph)
             return lowered
 

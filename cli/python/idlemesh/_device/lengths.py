@@ -8,19 +8,18 @@ import itertools
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import NamedTuple
 
 import numpy as np
 
 from .._base.tree import Array
 from .._capture.recording import Recording
-from .._dynamic_shapes.formulas import Fit, Formula, NoFit, Point, full_basis, instance, linear_basis, multilinear_basis
+from .._dynamic_shapes.formulas import Fit, Formula, NoFit, Point, full_basis, linear_basis, multilinear_basis
+from .._dynamic_shapes.recordings import MIN_LENGTH, RecordingTemplate
 
 MAX_EXAMPLES = 16
 
 _MAX_CANDIDATES = 4  # among the smallest integers that vary, of which one or two are the lengths
-_MIN_LENGTH = 3  # PyTorch treats an axis of one element specially, and a length is often used less one.
 _WIDENINGS = (2, 1.25, 1)
 
 
@@ -50,8 +49,7 @@ class Pattern:
         matrix = np.stack([example.integers for example in examples])
         columns, self._columns = np.unique(matrix, axis=1, return_inverse=True)
         self._formulas = [fit.template(column) for column in columns.T.tolist()]
-        recordings = [example.recording for example in examples]
-        self._template = fit.template([(tuple(x.inputs), tuple(x.calls), tuple(x.layouts)) for x in recordings])
+        self.template = RecordingTemplate.of(fit, [example.recording for example in examples])
 
     def point_of(self, integers: Array) -> Point | None:
         """Returns the lengths at which the formulas give exactly these integers, if there are such."""
@@ -61,16 +59,11 @@ class Pattern:
             return None
         return point if np.array_equal(np.array(expected)[self._columns.reshape(-1)], integers) else None
 
-    def resize(self, recording: Recording, point: Point) -> Recording:
-        """Returns one of the pattern's recordings as it would be at other lengths, apart from its scalars."""
-        inputs, calls, layouts = instance(self._template, point)
-        return replace(recording, inputs=list(inputs), calls=list(calls), layouts=list(layouts))
-
     def boxes(self) -> Iterator[Box]:
         """Yields ranges around the known points, the widest first, so that growing lengths need few graphs."""
         lows, highs = zip(*((min(axis), max(axis)) for axis in zip(*self.points)))
         for factor in _WIDENINGS:
-            low = tuple(min(x, max(_MIN_LENGTH, int(x / factor**2))) for x in lows)
+            low = tuple(min(x, max(MIN_LENGTH, int(x / factor**2))) for x in lows)
             yield Box(low, tuple(math.ceil(x * factor) for x in highs))
 
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 import torch
 from torch.optim.adam import _single_tensor_adam
 
-from .._capture.fused_optimizers import ADAMW_STEP, ROW_LENGTH
+from .._capture.fused_optimizers import ADAMW_STEP, ROW_LENGTH, adamw_hyperparameters
 from .._capture.placeholder import Layout
 from .._ops.aten import aten, bind
 from .buffers import Buffer, Zeros
@@ -134,9 +134,8 @@ def _is_zeros(buffer: Buffer) -> bool:
 
 
 def _adam_row(given: dict[str, Any], step: float, is_decoupled: bool) -> torch.Tensor:
-    first, second = given["beta1"], given["beta2"]
     decay = given["weight_decay"] if is_decoupled else 0
-    numbers = [float(given["lr"]), first, second, given["eps"], decay, 1 - first**step, 1 - second**step]
+    numbers = adamw_hyperparameters(float(given["lr"]), given["beta1"], given["beta2"], given["eps"], decay, step)
     return torch.tensor(numbers + [0] * (ROW_LENGTH - len(numbers)), dtype=torch.float32)
 
 

@@ -26,7 +26,7 @@ Sizes = tuple[int, ...]
 """The size of every axis of every tensor of a batch."""
 _Scalars = TypeVar("_Scalars", Array, list[float])
 
-_MIN_LENGTH = 3  # PyTorch treats an axis of one element specially, and a length is often used less one.
+MIN_LENGTH = 3  # PyTorch treats an axis of one element specially, and a length is often used less one.
 _MIN_VALUES = 3  # that a size must have had to be a length; a loader's last batch gives a second one
 _MAX_LENGTHS = 3
 _MAX_EXAMPLES = 40
@@ -84,7 +84,7 @@ class Axes:
         if len(sizes) != len(self.lengths):
             return None
         point = tuple(sizes[self.lengths.index(number)] for number in range(self.count))
-        return point if min(point, default=0) >= _MIN_LENGTH and self.sizes_at(point) == sizes else None
+        return point if min(point, default=0) >= MIN_LENGTH and self.sizes_at(point) == sizes else None
 
     def sizes_at(self, point: Point) -> Sizes:
         pairs = zip(self.lengths, self.offsets)
@@ -92,20 +92,33 @@ class Axes:
 
 
 @dataclass(frozen=True)
-class Pattern:
-    """The parts of a recording that decide its graph, with formulas for sizes."""
+class RecordingTemplate:
+    """The parts of a recording that decide its graph, with formulas of the lengths in place of sizes."""
 
-    axes: Axes
     signature: Any
     layouts: Any
+
+    @staticmethod
+    def of(fit: Fit, recordings: Sequence[Recording]) -> "RecordingTemplate":
+        """Takes one recording for each of the fit's points, and raises NoFit unless formulas describe them all."""
+        signature = fit.template([recording.signature() for recording in recordings])
+        layouts = fit.template([tuple(recording.layouts) for recording in recordings])
+        return RecordingTemplate(signature, layouts)
 
     def matches(self, recording: Recording, point: Point) -> bool:
         return bool(instance(self.signature, point) == recording.signature())
 
     def resize(self, recording: Recording, point: Point) -> Recording:
-        """Returns a recording that matches the pattern as it would be at another point, apart from its scalars."""
+        """Returns a recording that matches the template as it would be at another point, apart from its scalars."""
         inputs, calls, _, _ = instance(self.signature, point)
         return replace(recording, inputs=list(inputs), calls=list(calls), layouts=list(instance(self.layouts, point)))
+
+
+@dataclass(frozen=True)
+class Pattern(RecordingTemplate):
+    """A template whose lengths are sizes of the batch."""
+
+    axes: Axes
 
 
 def _fit_pattern(examples: Sequence[Example]) -> tuple[Pattern, Fit, dict[Point, Example]]:
@@ -116,10 +129,8 @@ def _fit_pattern(examples: Sequence[Example]) -> tuple[Pattern, Fit, dict[Point,
     if not 0 < axes.count <= _MAX_LENGTHS:
         raise NoFit
     fit = Fit(full_basis(axes.count), by_point)
-    recordings = [by_point[point].recording for point in fit.points]
-    signature = fit.template([recording.signature() for recording in recordings])
-    layouts = fit.template([tuple(recording.layouts) for recording in recordings])
-    return Pattern(axes, signature, layouts), fit, by_point
+    template = RecordingTemplate.of(fit, [by_point[point].recording for point in fit.points])
+    return Pattern(template.signature, template.layouts, axes), fit, by_point
 
 
 class Patterns:
@@ -197,7 +208,7 @@ class DynamicRecording:
         if not self._guards or not self._has_longer(point):
             self._probe(self._longer(point), batch, probe)
         if not self._has_shorter(point):
-            self._probe(tuple(max(_MIN_LENGTH, length // 4) for length in point), batch, probe)
+            self._probe(tuple(max(MIN_LENGTH, length // 4) for length in point), batch, probe)
         if not self.covers(point):
             self._probe(point, batch, probe)
         return len(self._failed) - failures
