@@ -40,6 +40,7 @@ from .recording import (
     written_tensors,
 )
 
+SEED_LIMIT = 2**62  # The seed of each random call is below this bound.
 _DATA_DEPENDENT_TAGS = {torch.Tag.data_dependent_output, torch.Tag.dynamic_output_shape}
 _MAX_SIGNATURES = 100_000
 
@@ -208,7 +209,7 @@ def draw_seed(generator: torch.Generator | None = None) -> int:
     The number is the same whenever the generator has the same state, as after torch.manual_seed, or when activation
     checkpointing has set the generator back.
     """
-    return int(torch.randint(2**62, (), generator=generator))
+    return int(torch.randint(SEED_LIMIT, (), generator=generator))
 
 
 def _call_of(op: Any, templates: Templates) -> Call:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import torch
 
 from .._capture.placeholder import Layout
+from .._capture.signatures import SEED_LIMIT
 from .buffers import Buffer, Entry
 from .dispatcher import Dispatcher
 from .executor import Executor
@@ -114,4 +115,4 @@ def _whole_buffer(tensor: torch.Tensor) -> Buffer:
 
 def _draw_seeds(count: int) -> torch.Tensor:
     """Draws what the dispatcher would for as many random calls."""
-    return torch.randint(2**62, (count,))
+    return torch.randint(SEED_LIMIT, (count,))
