@@ -214,6 +214,61 @@ def test_what_cannot_be_carried_is_refused_by_name():
     refused("(?s)depends on a tensor's value.*lbfgs.py", lambda batch: lbfgs.step(lambda: train(batch)["loss"]))
 
 
+def seeded_first(x):
+    torch.manual_seed(0)
+    return F.dropout(x)
+
+
+def seeded_after_a_draw(x):
+    return seeded_first(F.dropout(x))
+
+
+def seeded_with_a_draw_for_python(x):
+    torch.manual_seed(0)
+    return F.dropout(x) if torch.rand(()) < 2 + torch.rand(()) else x
+
+
+def seeded_without_draws(x):
+    torch.manual_seed(0)
+    return x
+
+
+def seeded_with_unused_draw(x):
+    torch.manual_seed(0)
+    return -x if torch.rand(()) < 0 else x  # LayerDrop does this at a rate of zero.
+
+
+def seeded_for_python_only(x):
+    torch.manual_seed(0)
+    return x if torch.rand(()).item() < 1 else -x
+
+
+def training_with(transform, model):
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    return model, lambda model, batch: transform(model(batch[0])).square().mean(), optimizer
+
+
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.parametrize("transform", [seeded_first, seeded_after_a_draw, seeded_with_a_draw_for_python])
+def test_train_refuses_a_seed_that_should_repeat_the_meshs_numbers(transform):
+    with pytest.raises(idlemesh.Unsupported, match=r"(?s)seeds PyTorch's generator.*test_loop.py, line \d+: .*dropout"):
+        idlemesh.train(*training_with(transform, network()), [points()] * 6, compare=False, dry_run=True)
+
+
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("transform", [seeded_without_draws, seeded_with_unused_draw, seeded_for_python_only])
+def test_train_follows_pytorch_if_a_seed_decides_nothing_on_the_mesh(transform):
+    model, batches = network(), [points()] * 6
+    local, loss_fn, optimizer = training_with(transform, copy.deepcopy(model))
+    idlemesh.train(*training_with(transform, model), batches).wait()
+    for batch in batches:
+        loss_fn(local, batch).backward()
+        optimizer.step()
+        optimizer.zero_grad()
+    torch.testing.assert_close(model.state_dict(), local.state_dict())
+
+
 class Wrong(nn.Linear):
     """Behaves differently while it is traced."""
 

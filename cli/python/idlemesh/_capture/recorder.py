@@ -9,7 +9,7 @@ Python may also read what depends only on known tensors and on the batch; see th
 import math
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, NoReturn, Protocol
+from typing import Any, NamedTuple, NoReturn, Protocol
 
 import torch
 from torch._subclasses import fake_tensor
@@ -53,6 +53,14 @@ class Variables(Protocol):
         """Reports whether a tensor is a counter or a setting of an optimizer, which changes here."""
 
 
+class RandomCall(NamedTuple):
+    """A recorded call of a random operator."""
+
+    position: int
+    """Its index in Recording.calls."""
+    signature: Signature
+
+
 class TracedSignature(Signature):
     """The signature of a call that a traced function makes."""
 
@@ -85,8 +93,8 @@ class Recorder(TorchDispatchMode):
         """Recorders should share their cache of signatures, because filling it takes most of a first recording."""
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.recording = Recording()
-        self.first_draw: int | None = None
-        """A number from PyTorch's generator at the first random call. It repeats if the function sets a seed."""
+        self.random_calls: dict[int, RandomCall] = {}
+        """The first random call for each seed of draw_seed. A seed repeats if PyTorch's generator is set back."""
         self.around_backward: Callable[[], AbstractContextManager[None]] = nullcontext
         """Returns the context in which a call of backward runs."""
         self.answer: Callable[[Recording, Query], torch.Tensor | None] = lambda *_: None
@@ -109,7 +117,6 @@ class Recorder(TorchDispatchMode):
         self._random: set[int] = set()  # known bases that depend on a random number
         self._draws: dict[int, tuple[int, torch.Tensor]] = {}  # by call: the index into Recording.draws, and the value
         self._reads_draws = False
-        self._streams: dict[int, tuple[int, Signature]] = {}  # the first call, by the generator's state
         self._forward_locations: dict[int, Location] = {}  # by the sequence number of an autograd node
 
     @classmethod
@@ -413,13 +420,12 @@ class Recorder(TorchDispatchMode):
             self._note_read_of_draw()
             return call, True
 
-        # Activation checkpointing sets the generator back, so equal numbers mean that the call is a repetition.
-        stream = draw_seed()
-        self.first_draw = self.first_draw or stream
-        if stream not in self._streams:
-            self._streams[stream] = len(self.recording.calls), signature
+        # Activation checkpointing sets the generator back, so an equal seed means that the call is a repetition.
+        seed = draw_seed()
+        if seed not in self.random_calls:
+            self.random_calls[seed] = RandomCall(len(self.recording.calls), signature)
             return call, runs and signature.result_elements <= _MAX_DRAWN_ELEMENTS and len(signature.returned) == 1
-        earlier, earlier_signature = self._streams[stream]
+        earlier, earlier_signature = self.random_calls[seed]
         is_noise = call.op.overloadpacket.__name__ in _NOISE and call.op is not aten.bernoulli_.Tensor
         is_same_call = (earlier_signature.call, earlier_signature.operands) == (signature.call, signature.operands)
         if not is_same_call or not is_noise:

@@ -104,14 +104,7 @@ class Schedule:
 
     def __init__(self, loop: Loop, state: State, header: Header) -> None:
         reuses, divides = not loop.trace_every_step, loop.divides_step
-        self.steps = Steps(
-            state,
-            loop.length,
-            compares=loop.compare,
-            reuses=reuses,
-            is_train=loop.is_train,
-            divides=divides,
-        )
+        self.steps = Steps(state, loop.length, compares=loop.compare, reuses=reuses, divides=divides)
         self._take_step = Groups(self.steps, self._step).take if divides else self.steps.take
         self.seed = header.seed or 0
         self.samples = 0

@@ -3,10 +3,12 @@
 from collections import Counter
 from typing import Any
 
-from .._base.errors import Unsupported, warn
+from .._base.errors import Unsupported
+from .._base.source import describe
+from .._capture.dataflow import Dataflow
 from .._capture.objects import Path, name_of
 from .._capture.recorder import Recorder
-from .._capture.recording import Recording
+from .._capture.recording import schema_of
 from .._capture.state import State, View
 from .variants import Phase
 
@@ -16,17 +18,17 @@ _MAX_GROWTH = 3  # steps in which a list may gain a tensor
 class StepChecks:
     """Checks each recorded step of a run against the earlier ones."""
 
-    def __init__(self, state: State, *, is_train: bool) -> None:
-        self._state, self._is_train = state, is_train
+    def __init__(self, state: State) -> None:
+        self._state = state
         self.discarded: set[str] = set()
         """The gradients that a training step has started with, and has cleared or replaced."""
-        self._first_draws: dict[Phase, int] = {}
+        self._seeds: dict[Phase, set[int]] = {}  # The last recorded step of each phase has drawn these seeds.
         self._growth: Counter[Path] = Counter()
 
     def check(self, phase: Phase, before: View, recorder: Recorder) -> None:
         """Refuses what a recorded step must not do, and takes note of its gradients."""
         self._check_growth(before)
-        self._check_seed(phase, recorder.first_draw, recorder.recording)
+        self._check_seed(phase, recorder)
         if phase != "train":
             return
         after = self._state.view.tensors
@@ -43,15 +45,26 @@ class StepChecks:
             if self._growth[owner] > _MAX_GROWTH:
                 raise Unsupported(f"{name_of(owner)} collects a tensor from every step; return it as a metric instead")
 
-    def _check_seed(self, phase: Phase, first_draw: int | None, recording: Recording) -> None:
-        if first_draw is None or recording.has_host_draws():
+    def _check_seed(self, phase: Phase, recorder: Recorder) -> None:
+        """Refuses a step that would get the same random numbers as the previous one in eager PyTorch.
+
+        That happens if the step calls torch.manual_seed with a constant. The mesh draws new numbers in every step, so
+        its results would differ. Numbers that are drawn on the client, or that nothing uses, do no harm.
+        """
+        earlier = self._seeds.get(phase, set())
+        self._seeds[phase] = set(recorder.random_calls)
+        repeated = [call.position for seed, call in recorder.random_calls.items() if seed in earlier]
+        if not repeated:
             return
-        if self._first_draws.get(phase) == first_draw:
-            message = "the step seeds PyTorch's generator, but the mesh draws new numbers in every step"
-            if not self._is_train:
-                raise Unsupported(message + "; draw them once, outside the step")
-            warn(message)
-        self._first_draws[phase] = first_draw
+        recording = recorder.recording
+        needed = set(Dataflow(recording).calls_for([*recording.results.values(), *recording.assigned.values()]))
+        for position in repeated:
+            if position in needed and schema_of(recording.calls[position].op).is_random:
+                raise Unsupported(
+                    "the step seeds PyTorch's generator, but the mesh draws new numbers in every step; seed it before "
+                    "the run, or draw fixed numbers outside the step, instead of those"
+                    + describe(recording.locations[position])
+                )
 
 
 def _has_grown(path: Path, before: View, after: View) -> bool:

@@ -42,16 +42,7 @@ _MANY_CALLS = 2000  # in a step whose comparison takes seconds
 class Steps:
     """Turns calls of the user's functions into steps. The state must be borrowed."""
 
-    def __init__(
-        self,
-        state: State,
-        length: int | None,
-        *,
-        compares: bool,
-        reuses: bool,
-        is_train: bool,
-        divides: bool,
-    ) -> None:
+    def __init__(self, state: State, length: int | None, *, compares: bool, reuses: bool, divides: bool) -> None:
         self._calls = Calls(state)
         self.state, self.optimizers = state, self._calls.optimizers
         self._changes = Changes(state, self.optimizers)
@@ -59,7 +50,7 @@ class Steps:
         self.variants = Variants(state, divides)
         self.compared: set[Phase] = set()
         """The phases whose first step was compared with eager PyTorch."""
-        self.checks = StepChecks(state, is_train=is_train)
+        self.checks = StepChecks(state)
         self.traces = TraceCache[StepGraph, StepEffects](Auditor("the step", "steps", length), reuses)
         self._compares, self._reuses, self._divides = compares, reuses, divides
         self._slowness = Slowness(length)
