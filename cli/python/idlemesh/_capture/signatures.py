@@ -15,8 +15,10 @@ while a traced function is refused.
 """
 
 import functools
+import logging
 import math
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any, Generic, TypeVar
 
 import torch
@@ -210,6 +212,18 @@ def draw_seed(generator: torch.Generator | None = None) -> int:
     checkpointing has set the generator back.
     """
     return int(torch.randint(SEED_LIMIT, (), generator=generator))
+
+
+@contextmanager
+def without_shape_errors() -> Iterator[None]:
+    """Keeps PyTorch from logging a traceback when Signature.infer fails, for callers that expect such failures."""
+    logger = logging.getLogger(FakeTensorMode.__module__)
+    was_disabled = logger.disabled
+    logger.disabled = True
+    try:
+        yield
+    finally:
+        logger.disabled = was_disabled
 
 
 def _call_of(op: Any, templates: Templates) -> Call:

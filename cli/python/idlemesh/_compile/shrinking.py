@@ -1,7 +1,6 @@
 """Makes a call cheap enough to run on the client's CPU: a smaller batch, a plain optimizer, and float32 matmuls."""
 
 import functools
-import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -14,6 +13,7 @@ from torch.utils import _pytree as pytree
 from .._capture.function import Batch
 from .._capture.objects import parameters_of
 from .._capture.recording import Recording, arguments
+from .._capture.signatures import without_shape_errors
 from .._ops.aten import aten
 
 HALVES = (torch.bfloat16, torch.float16)
@@ -52,23 +52,12 @@ def shrunk(batch: Batch, accepts: Callable[[Batch], bool]) -> Batch:
         equal = tuple(axis for axis in sizes if sizes[axis] == size)
         lengths = tuple((i, axis) for i, axis in equal if not _holds_features(batch.tensors[i], axis))
         attempts += [(lengths, _LENGTH), (equal, _LENGTH)]
-    with _without_shape_errors():
+    with without_shape_errors():
         for axes, size in dict.fromkeys(attempts):
             smaller = _cut(batch, axes, size)
             if smaller.sizes() != batch.sizes() and accepts(smaller):
                 batch = smaller
     return batch
-
-
-@contextmanager
-def _without_shape_errors() -> Iterator[None]:
-    """Keeps PyTorch from logging a traceback for each size that does not fit the weights."""
-    logger = logging.getLogger("torch._subclasses.fake_tensor")
-    was_disabled, logger.disabled = logger.disabled, True
-    try:
-        yield
-    finally:
-        logger.disabled = was_disabled
 
 
 def _holds_features(x: torch.Tensor, axis: int) -> bool:

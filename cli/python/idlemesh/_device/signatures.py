@@ -1,9 +1,7 @@
 """Decides once for each signature where its calls run, and identifies it for the lookup of graphs."""
 
 import hashlib
-import logging
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
@@ -14,7 +12,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from .._base.errors import Unsupported
 from .._capture.placeholder import Layout, layouts_of
 from .._capture.recording import SCALAR, TENSOR, Call, flattened
-from .._capture.signatures import Signature
+from .._capture.signatures import Signature, without_shape_errors
 from .._format.onnx import type_number
 
 
@@ -69,7 +67,7 @@ class DeviceSignature(Signature):
         if self.returns_elements:
             return Route.READ
         try:
-            with _without_log():
+            with without_shape_errors():
                 results = self.infer(mode)
         except Exception:  # noqa: BLE001 - The real operator then gives the result, or raises its own error.
             return Route.READ if self.may_need_elements else Route.CLIENT
@@ -100,15 +98,3 @@ def _without_integers(x: Any, integers: list[int]) -> Any:
 def _hash(x: Any) -> int:
     """Is the same in every process, unlike Python's hash of a text."""
     return int.from_bytes(hashlib.sha256(repr(x).encode()).digest()[:7], "little")
-
-
-@contextmanager
-def _without_log() -> Iterator[None]:
-    """Keeps PyTorch from printing the errors of its meta functions."""
-    logger = logging.getLogger(FakeTensorMode.__module__)
-    was_disabled = logger.disabled
-    logger.disabled = True
-    try:
-        yield
-    finally:
-        logger.disabled = was_disabled
