@@ -4,12 +4,15 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-_THRESHOLD = 200_000  # new objects between two collections
+_THRESHOLD = 200_000  # The collector runs once for this many new objects.
 
 
 @contextmanager
 def collecting_rarely() -> Iterator[None]:
-    """A trace creates enough objects to start a full collection, which walks the million that the libraries have."""
+    """Makes garbage collections rare within the context.
+
+    A trace creates enough objects to start a full collection, which walks the million that the libraries have.
+    """
     first, *others = gc.get_threshold()
     if not 0 < first < _THRESHOLD:
         yield

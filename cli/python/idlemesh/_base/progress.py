@@ -6,8 +6,8 @@ from typing import Any
 import tqdm
 import tqdm.auto
 
-_FIRST_LINE = 3  # seconds
-_LONGEST_PAUSE = 300  # seconds between two lines
+_FIRST_LINE = 3  # The first line appears after this many seconds.
+_LONGEST_PAUSE = 300  # At most this many seconds pass between two lines.
 
 
 class _Lines(tqdm.tqdm):  # type: ignore[type-arg]

@@ -43,10 +43,10 @@ def to_numpy(x: Any) -> Array:
 class Structure:
     """Tuples, lists and mappings, nested in any way, without their tensors."""
 
-    kind: type | None  # None for a tensor
+    kind: type | None  # This is None for a tensor.
     keys: tuple[Any, ...] | None = None
     children: tuple["Structure", ...] | None = None
-    constant: Any = None  # of any other leaf
+    constant: Any = None  # This is the value of a leaf that is no tensor.
 
     def fill(self, tensors: Sequence[Any]) -> Any:
         """Returns the object with the given tensors."""

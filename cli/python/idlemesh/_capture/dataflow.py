@@ -14,7 +14,7 @@ def operands_of(call: Call) -> list[int]:
 
 
 def renumbered(call: Call, tensor: Callable[[int], int], scalar: Callable[[int], int] = int) -> Call:
-    """Returns a call with other numbers for its tensors and its scalars."""
+    """Returns a copy of a call in which two functions have replaced the numbers of its tensors and of its scalars."""
 
     def convert(template: Any) -> Any:
         tag = template[0] if type(template) is tuple else None
@@ -36,18 +36,18 @@ class Dataflow:
 
     def __init__(self, recording: Recording) -> None:
         self.bases: list[int] = []
-        """For each tensor, the one of which it is a view, or itself."""
+        """For each tensor, the number of its base. A tensor that is no view is its own base."""
         self.reads: list[list[int]] = []
-        """The bases whose elements each call uses."""
+        """For each call, the bases whose elements it reads."""
         self.writes: list[list[int]] = []
-        """The bases that each call creates or changes."""
-        self._creators: dict[int, int] = {}  # by tensor
-        self._writers: dict[int, int] = {}  # the latest, by base
-        self._needs: list[list[int]] = []  # by call
+        """For each call, the bases that it creates or changes."""
+        self._creators: dict[int, int] = {}  # This maps each tensor to the call that has created it.
+        self._writers: dict[int, int] = {}  # This maps each base to the last call that has written it.
+        self._needs: list[list[int]] = []  # For each call, this lists the calls whose results it needs.
         self.update(recording)
 
     def update(self, recording: Recording) -> None:
-        """Adds the calls by which the recording has grown."""
+        """Adds the calls that have been appended to the recording since the last update."""
         self.bases += range(len(self.bases), len(recording.layouts))
         for index in range(len(self._needs), len(recording.calls)):
             self._add(index, recording.calls[index])
@@ -70,6 +70,7 @@ class Dataflow:
         self._writers.update(dict.fromkeys(self.writes[-1], index))
 
     def _sources(self, tensors: Iterable[int]) -> list[int]:
+        """Returns the indices of the calls that have created the tensors, or have last written their bases."""
         pairs = ((self._creators.get(number), self._writers.get(self.bases[number])) for number in tensors)
         return [index for pair in pairs for index in pair if index is not None]
 
@@ -103,13 +104,13 @@ def sliced(
 
 
 class Compact(NamedTuple):
-    """A slice whose signature does not depend on the calls that were left out."""
+    """A part of a recording with new numbers, so that equal parts of different recordings compare equal."""
 
     recording: Recording
     scalars: list[int]
     """The index that each of its scalars has in the whole recording."""
     constants: list[int]
-    """The same for its constants."""
+    """The index that each of its constants has in the whole recording."""
 
 
 class _Numbering(dict[int, int]):
@@ -118,7 +119,7 @@ class _Numbering(dict[int, int]):
 
 
 def compact(recording: Recording) -> Compact:
-    """Numbers the tensors, scalars and constants of a slice in the order of their first use."""
+    """Renumbers the tensors, scalars and constants of a result of sliced, in the order of their first use."""
     tensors, scalars, constants = _Numbering(), _Numbering(), _Numbering()
     new = Recording(calls=[renumbered(call, tensors, scalars) for call in recording.calls])
     new.results = {name: tensors(number) for name, number in recording.results.items()}

@@ -24,7 +24,8 @@ from .masked import Selections, call_lazily, is_selection, realized
 from .placeholder import is_number, refuse
 from .recorder import Recorder
 
-# These functions run more of the user's code, or call attention, so the mode must stay active inside them.
+# PyTorch turns a TorchFunctionMode off while it handles a function. These functions run more of the user's code, or
+# call attention, so the mode must be turned on again inside them.
 TRANSPARENT = {Tensor.backward, torch.autograd.backward, torch.autograd.grad, F.multi_head_attention_forward}
 # These functions can read a tensor's memory without the dispatcher, where the recorder would not see them.
 _READERS = {
@@ -61,6 +62,7 @@ def without_dispatch(function: FunctionType) -> FunctionType:
 
 
 def on_cpu(device: Any) -> Any:
+    """Returns the CPU for an argument that names any device but meta. Any other argument is returned as it is."""
     is_device = isinstance(device, (str, torch.device)) or type(device) is int
     return torch.device("cpu") if is_device and str(device) != "meta" else device
 
@@ -87,7 +89,11 @@ class OnCPU(TorchFunctionMode):
 
 
 class WhileRecording(OnCPU):
-    """Also passes reads of elements to a recorder, and replaces operators that exist only on a CPU or waste memory."""
+    """The mode in which a function is recorded.
+
+    Besides keeping tensors on the CPU, it tells the recorder when Python reads a tensor's elements. It also replaces
+    the operators that exist only on a CPU or that would waste the device's memory.
+    """
 
     def __init__(self, recorder: Recorder) -> None:
         super().__init__()
@@ -148,13 +154,18 @@ class WhileRecording(OnCPU):
         return x[index]
 
     def _equal(self, input: Tensor, other: Tensor) -> bool:
-        """Reads only the outcome, so that other batches can share the recording."""
+        """Replaces torch.equal. Python reads only the boolean, so batches with other elements can share the recording.
+        """
         if self._recorder.is_known(input) and self._recorder.is_known(other):
             return torch.equal(input, other)
         return input.shape == other.shape and bool((input == other).all())
 
     def _item(self, tensor: Tensor) -> Any:
-        """Returns a tensor in place of a number that is not known yet, which can still be a metric or an operand."""
+        """Replaces Tensor.item.
+
+        A number that only the mesh can compute is returned as a tensor without axes, which the user's code can still
+        return as a metric or use as an operand.
+        """
         if self._recorder.is_known(tensor) or tensor.dtype is torch.bool or tensor.numel() != 1:
             return tensor.item()
         number: Any = tensor.detach().reshape(()).clone()
@@ -163,13 +174,18 @@ class WhileRecording(OnCPU):
         return number
 
     def _truth(self, tensor: Tensor) -> bool:
-        """Tells nn.Transformer that an unknown mask is not causal. That is only a hint, since the mask is applied."""
+        """Replaces bool(tensor).
+
+        nn.Transformer tests whether its mask is causal, and is told no if the mask is not known. That answer is safe,
+        because it is only a hint and the mask is applied either way.
+        """
         frame: Any = sys._getframe()
         while frame.f_code.co_filename == __file__:
             frame = frame.f_back
         if frame.f_code.co_name == "_detect_is_causal_mask" and not self._recorder.is_known(tensor):
             return False
-        return bool(tensor if self._recorder.is_known(tensor) else tensor.bool())  # A guard needs only the outcome.
+        # Converting to bool first lets all batches with the same truth value share the recording.
+        return bool(tensor if self._recorder.is_known(tensor) else tensor.bool())
 
     def _assertion(self, tensor: Tensor) -> Tensor:
         """Lets torch._check_tensor_all pass for an unknown condition, as PyTorch's compiler does."""
@@ -177,7 +193,10 @@ class WhileRecording(OnCPU):
 
 
 def _on_number(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-    """Calls a method of a result of item. As in Python, arithmetic on numbers gives a number, and += a new one."""
+    """Calls a method of a tensor that stands for the Python number from Tensor.item.
+
+    The tensor must behave as that number would: arithmetic on numbers gives a number, and += makes a new one.
+    """
     name = getattr(func, "__name__", "")
     if name in _OUT_OF_PLACE:
         name = _OUT_OF_PLACE[name]
@@ -251,10 +270,11 @@ REPLACEMENTS: dict[Any, Callable[..., Any]] = {F.cross_entropy: cross_entropy, F
 
 
 class _CompilerFlags:
-    """Libraries skip their tests of tensors' values if torch.compiler says that they are being compiled.
+    """Makes torch.compiler report that code is being compiled, but only in the threads that record.
 
-    PyTorch's own flags hold for the whole process. While any thread records, its functions are therefore wrapped by
-    ones that give every other thread the original answer.
+    Libraries skip their tests of tensors' values under a compiler, and those tests could not be recorded. PyTorch's own
+    flags hold for the whole process, so its functions is_compiling and is_exporting are wrapped instead while any
+    thread records. Every other thread gets the original answer.
     """
 
     def __init__(self) -> None:

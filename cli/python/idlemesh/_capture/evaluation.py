@@ -11,7 +11,7 @@ def enter_evaluation(modules: Collection[torch.nn.Module]) -> None:
 
 
 def leave_evaluation(training: Collection[torch.nn.Module]) -> None:
-    """Puts exactly these modules back into training mode, with as few calls as possible."""
+    """Puts the given modules back into training mode, and leaves their other submodules in evaluation mode."""
     wanted = set(map(id, training))
     for outer in _outermost(training):
         for module in outer.modules():

@@ -11,7 +11,7 @@ _RENAMED = {"norm": "linalg_vector_norm", "maximum": "clamp_min", "minimum": "cl
 
 
 def call_for_each(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[torch.Tensor] | None:
-    """Returns the operator's result."""
+    """Calls the ordinary operator for each tensor of a _foreach_ call. It returns the results, or None if in place."""
     name = op.overloadpacket.__name__.removeprefix("_foreach_")
     stem = name.removesuffix("_")
     single = getattr(torch.ops.aten, _RENAMED.get(stem, stem) + name[len(stem) :], None)

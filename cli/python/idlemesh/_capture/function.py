@@ -27,18 +27,19 @@ _IMMUTABLE = (type(None), bool, int, float, str, bytes, Enum, torch.dtype, torch
 
 @dataclass(frozen=True)
 class Batch:
-    """The tensors of a batch on the CPU, and everything else."""
+    """A batch, split into its tensors on the CPU and the structure that holds its other values."""
 
     tensors: Sequence[torch.Tensor]
     structure: Structure
     is_readable: bool = False
     """Whether Python may read the tensors. The caller must then check a BatchGuard before it reuses a recording."""
     answers: Sequence[torch.Tensor] | None = None
-    """What those reads give, in a batch that has no elements."""
+    """If the batch has no elements, the answers that the recording's queries get, in their order."""
     is_internal: bool = False
     """Whether this package has made the batch's Python values, so that their repr says all about them."""
 
     def answer(self, recording: Recording, query: Query) -> torch.Tensor | None:
+        """Returns the elements that Python gets for a query, or None if Python must not read this batch."""
         if self.answers is None:
             return Evaluator(recording, query).answer(self.tensors) if self.is_readable else None
         answer = next(iter(self.answers[len(recording.answers) :]), None)
@@ -69,7 +70,7 @@ class Batch:
 
 
 def _is_comparable(structure: Structure) -> bool:
-    """Reports whether a structure looks the same to Python as any that equals it."""
+    """Reports whether a structure holds only immutable values, so that an equal structure must behave the same."""
     return all(isinstance(constant, _IMMUTABLE) for constant in structure.constants())
 
 
@@ -99,7 +100,8 @@ class Tracer:
         return Recorder(variables or self._state, self._signatures)
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
-        """Runs a function within a context, and takes note of its results and of what it has done to the state."""
+        """Records function(batch) within the context around, and notes its results and the variables that it changes.
+        """
         inputs = [recorder.add_input("batch", i, dense_layout(x)) for i, x in enumerate(batch.tensors)]
         recorder.answer = batch.answer
         with around, _recording(recorder):

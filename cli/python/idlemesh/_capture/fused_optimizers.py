@@ -13,7 +13,9 @@ from .._format.contract import SCHEMAS
 from .objects import is_optimizer, parameters_of
 from .placeholder import refuse
 
-ROW_LENGTH = 8  # A row of hyperparameters has the kernel's parameters, and then a weight decay that it cannot apply.
+# The hyperparameters of one update are a *row* of floats: the kernel's own parameters, and then at _L2 a weight decay
+# that the kernel cannot apply, which the graph adds to the gradient.
+ROW_LENGTH = 8
 _L2 = 7
 _KINDS = (torch.optim.AdamW, torch.optim.Adam, torch.optim.SGD)
 _UNFUSED_OPTIONS = ("dampening", "amsgrad", "maximize", "differentiable")
@@ -91,7 +93,7 @@ class Bucket(NamedTuple):
 
 
 class FusedOptimizer:
-    """Takes the steps of an optimizer on the host: it counts them, and computes their hyperparameters."""
+    """The client's part of a fused optimizer: it counts the steps, and computes the hyperparameters of each."""
 
     def __init__(self, optimizer: torch.optim.Optimizer) -> None:
         self.optimizer, self.parameters = optimizer, parameters_of(optimizer)
@@ -106,7 +108,7 @@ class FusedOptimizer:
         return None if state.get(self.keys[0]) is None else [state[key] for key in self.keys]
 
     def plan(self) -> tuple[Bucket, ...]:
-        """Divides the parameters that have a gradient."""
+        """Divides the parameters that have a gradient into buckets, each of which shares its hyperparameters."""
         groups = self.optimizer.param_groups
         numbers = [number for number, group in enumerate(groups) for _ in group["params"]]
         if len(numbers) != len(self.parameters):
@@ -118,7 +120,7 @@ class FusedOptimizer:
         return tuple(Bucket(group, tuple(own), self._method(groups[group])) for (group, _), own in buckets.items())
 
     def fits(self, plan: tuple[Bucket, ...]) -> bool:
-        """Reports whether an earlier step's plan holds for the next step too."""
+        """Reports whether the buckets that plan has returned for an earlier step are still right for the next step."""
         counts = (self.counts[list(bucket.parameters)] for bucket in plan if self.is_adam)
         methods = (self._method(self.optimizer.param_groups[bucket.group]) == bucket.method for bucket in plan)
         return all(own.min() == own.max() for own in counts) and all(methods)
@@ -137,7 +139,8 @@ class FusedOptimizer:
             beta1, beta2 = map(float, group["betas"])
             step = int(self.counts[bucket.parameters[0]])
             rows[0, :_L2] = adamw_hyperparameters(rate, beta1, beta2, group["eps"], decay, step)
-        elif bucket.method.is_nesterov:  # Its step, rate * (momentum * buffer + gradient), is two calls of the kernel.
+        # Nesterov's step, rate * (momentum * buffer + gradient), takes two calls of the kernel.
+        elif bucket.method.is_nesterov:
             rows[0, :2] = rate * group["momentum"], group["momentum"]
             rows[1, 0] = rate
         else:
@@ -145,7 +148,7 @@ class FusedOptimizer:
         return list(rows)
 
     def update(self, parameter: Any, state: Any, rows: list[Any], method: Method, in_place: bool) -> Any:
-        """Changes a parameter with traced calls, and returns its new state."""
+        """Records the update of one parameter, and returns the optimizer's new state for that parameter."""
         gradient = parameter.grad
         if method.adds_decay:
             gradient = gradient + parameter * rows[0][_L2]

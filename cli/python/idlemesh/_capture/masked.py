@@ -1,7 +1,9 @@
 """Computes with x[mask] without knowing how many elements the mask selects.
 
-The selection keeps all rows of x, and a reduction leaves out the others. Any use that needs the real shape reads the
-mask, which works if that depends only on the batch, and gives a graph for each number of rows.
+A graph has fixed shapes, but the shape of x[mask] depends on the mask's elements. The result, a *selection*, therefore
+keeps all rows of x, and a later reduction leaves out the rows that are not selected. Any use that needs the real shape
+reads the mask on the client. That works if the mask depends only on the batch, and takes a graph for each number of
+selected rows.
 """
 
 import math
@@ -32,7 +34,7 @@ _METADATA = {Tensor.dim, *(getattr(Tensor, name).__get__ for name in ("dtype", "
 
 
 class Masked(Selection):
-    """The rows of a tensor for which a vector is true."""
+    """The result of rows[mask] for a boolean vector, stored as all of the rows and the mask."""
 
     rows: Tensor
     mask: Tensor
@@ -55,10 +57,11 @@ class Masked(Selection):
         return torch.where(mask, rows, torch.full((), value, dtype=rows.dtype))
 
     def realized(self) -> Tensor:
+        """Returns the selection with its real shape, for which Python must be able to read the mask."""
         if self.exact is None:
             try:
                 indices = self.mask.nonzero()[:, 0]
-            except Unsupported:  # The line that selects says more than the one that needs the shape.
+            except Unsupported:  # The line with x[mask] explains the refusal better than the line that needs the shape.
                 raise Unsupported(DATA_DEPENDENT + describe(self.location)) from None
             with torch.set_grad_enabled(self.rows.requires_grad):
                 self.exact = self.rows.index_select(0, indices)
@@ -69,7 +72,8 @@ class Selections:
     """The selections of one recording."""
 
     def __init__(self) -> None:
-        self._masks: dict[tuple[int, int], tuple[Tensor, Tensor]] = {}  # each with its flat copy, by ID and version
+        # This maps a mask's ID and version to the mask and a flat copy of it.
+        self._masks: dict[tuple[int, int], tuple[Tensor, Tensor]] = {}
 
     def select(self, x: Tensor, mask: Tensor) -> Tensor:
         key = id(mask), len(self._masks) if mask.is_inference() else mask._version
@@ -122,6 +126,7 @@ def _has_only_reduction(options: dict[str, Any]) -> bool:
 
 
 def _by_rows(func: Any, first: Masked, args: Sequence[Any], kwargs: dict[str, Any]) -> Masked:
+    """Applies a function that treats each row by itself to all rows, and selects from the result with the same mask."""
     def operand(x: Tensor) -> Tensor:
         rows = x.rows if isinstance(x, Masked) else x
         return first.filled(1, rows) if rows.requires_grad else rows

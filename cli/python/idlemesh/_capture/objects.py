@@ -36,10 +36,10 @@ from .stock import stock_name
 Path = tuple[str, ...]
 
 PRIMITIVES = (type(None), bool, int, float, str)
-WEAK_REFERENCE = "()"  # the label of a weak reference's target
+WEAK_REFERENCE = "()"  # This label selects the target of a weak reference.
 HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
-_MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
-_MAX_SETTINGS = 256  # in one variable of a source file
+_MAX_ITEMS = 10_000  # A longer container is taken for data, and only a change of its length is noticed.
+_MAX_SETTINGS = 256  # A global variable with more items than this is not taken for a setting.
 _REGISTERED = (torch.nn.Module, torch.nn.Parameter)
 _MODULE_TABLES = ("_modules", "_parameters", "_buffers")
 # PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
@@ -102,7 +102,8 @@ def members(x: Any) -> dict[str, Any] | None:
 
 
 def kind_name(x: Any) -> str:
-    """Names what an object is apart from its members, in a way that holds in another process too."""
+    """Returns a name for an object's kind, such as that of its class or its function, that any process would give it.
+    """
     name = stock_name(x)
     if name is not None:
         return name
@@ -114,14 +115,14 @@ def kind_name(x: Any) -> str:
 
 
 def is_named_value(x: Any) -> bool:
-    """Reports whether kind_name says all about an opaque object."""
+    """Reports whether an object is immutable, and kind_name describes it completely, as for an enum or a dtype."""
     if isinstance(x, BuiltinFunctionType):
         return x.__self__ is None or isinstance(x.__self__, ModuleType)
     return isinstance(x, (Enum, Number, range, slice, torch.device, torch.dtype))
 
 
 def tables_of(x: Any) -> list[dict[Any, Any]] | None:
-    """Returns the dicts that hold all of an object's members, if it has such."""
+    """Returns the dicts that hold all members of a module or a dict. It returns None for any other object."""
     if isinstance(x, torch.nn.Module):
         return [vars(x), *(vars(x)[table] for table in _MODULE_TABLES)]
     return [x] if isinstance(x, dict) else None
@@ -197,9 +198,9 @@ def _is_users_module(x: Any) -> bool:
 
 
 def _members_of_module(module: ModuleType) -> dict[str, Any] | None:
-    """Returns the settings in one of the user's source files.
+    """Returns the small global values of one of the user's Python modules, or None for a library's module.
 
-    Its other variables may hold a whole dataset, so they count only as members of the functions that name them.
+    The module's other globals may hold a whole dataset, so they count only as members of the functions that name them.
     """
     if not _is_users_module(module):
         return None
@@ -217,7 +218,10 @@ def _is_setting(x: Any) -> bool:
 
 
 def _named_in_modules(found: Mapping[str, Any], code: CodeType) -> dict[str, Any]:
-    """Returns the variables that code can reach through the user's modules, with labels such as ".config.weight"."""
+    """Returns the globals that a function's code can read as attributes of the user's modules, as in config.weight.
+
+    found has the function's members so far. The labels of the results have two or more parts, such as ".config.weight".
+    """
     named = {}
     modules = [(label, x) for label, x in found.items() if _is_users_module(x)]
     for label, module in modules:
@@ -229,7 +233,10 @@ def _named_in_modules(found: Mapping[str, Any], code: CodeType) -> dict[str, Any
 
 
 def _members_of_loader(loader: DataLoader[Any]) -> dict[str, Any]:
-    """Accelerate's loaders have flags that tell its optimizers when an epoch ends, and a sampler may count epochs."""
+    """Returns the members of a DataLoader that can affect a step: its boolean flags, and its sampler's epoch.
+
+    Accelerate's loaders use such flags to tell its optimizers when an epoch ends.
+    """
     found: dict[str, Any] = {f".{name}": value for name, value in vars(loader).items() if isinstance(value, bool)}
     sampler = getattr(vars(loader).get("sampler"), "__dict__", {})
     return found | {".sampler.epoch": sampler["epoch"]} if "epoch" in sampler else found
@@ -294,7 +301,7 @@ def _has_state(kind: type) -> bool:
 
 
 def _inner_table(x: Any, name: str) -> tuple[dict[str, Any], str]:
-    """Returns the dict and the key of a function's or a loader's member whose name has dots."""
+    """Returns the dict that holds a member with a dotted name, such as sampler.epoch, and the member's key there."""
     owner, _, key = name.rpartition(".")
     found = vars(x).get(owner) if isinstance(x, DataLoader) else _members_of_callable(x).get("." + owner)
     return getattr(found, "__dict__", {}), key
@@ -326,7 +333,8 @@ def _delete(x: Any, key: Any) -> None:
         del x[key]
         return
     name = key[1:]
-    if isinstance(x, ModuleType):  # The variable may have existed before with a value that is no setting.
+    # A global that the snapshot lacks may have existed with a value too large for a setting, so it is not deleted.
+    if isinstance(x, ModuleType):
         return
     if "." in name and isinstance(x, (FunctionType, DataLoader)):
         table, key = _inner_table(x, name)

@@ -1,6 +1,7 @@
 """Notices changes to objects that a snapshot can neither describe nor set back, such as iterators and large arrays.
 
-An audit finds a lasting change only some steps later. A change that is noticed here takes effect at the right step.
+If such an object changes, a recorded step may no longer hold. Recording the step again as a check would find that only
+some steps later. A cheap summary of each object is therefore compared before every step.
 """
 
 import array
@@ -37,7 +38,7 @@ _WITH_ATTRIBUTES = (
 _PARTS_OF_LOADER = ("dataset", "sampler", "batch_sampler", "collate_fn")
 _CONTAINERS = (dict, list, tuple, set, collections.deque)
 _WATCHED = (np.ndarray, Iterator, contextvars.ContextVar, *_BUFFERS, *_WITH_ATTRIBUTES, *_CONTAINERS)
-# The objects are read before every step, so only the start of a large one is.
+# The objects are summarised before every step, so only the start of a large one is read.
 _MAX_ELEMENTS = 1 << 14
 _MAX_ITEMS = 16
 _MAX_DEPTH = 3
@@ -57,20 +58,21 @@ def summaries_of(snapshot: Snapshot) -> dict[str, Hashable]:
 
 
 class Watch:
-    """The opaque objects of a snapshot and the environment variables, as of the last look."""
+    """Notices changes to the opaque objects of a snapshot and to the environment variables."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._summaries = summaries_of(snapshot)
 
     def changes(self) -> list[str]:
-        """Names the objects that have changed since the last look."""
+        """Names the objects that have changed since the last call, or since the watch was created."""
         before, self._summaries = self._summaries, summaries_of(self._snapshot)
         return [name for name, summary in self._summaries.items() if summary != before.get(name)]
 
 
 def _is_watched(x: Any) -> bool:
-    return isinstance(x, _WATCHED) and not hasattr(x, "write")  # A file is an iterator too.
+    # A file is an iterator too, but writing to a log must not count as a change.
+    return isinstance(x, _WATCHED) and not hasattr(x, "write")
 
 
 def _summary(x: Any, depth: int) -> Hashable:

@@ -49,7 +49,7 @@ class Layout(NamedTuple):
         return torch.empty(self.end(), dtype=self.dtype).as_strided(self.shape, self.stride, self.offset)
 
     def fake(self, mode: FakeTensorMode) -> FakeTensor:
-        """Is like empty within the mode, but saves two passes through its slow dispatch."""
+        """Returns a fake tensor with this layout. Calling empty under the mode would do the same, but more slowly."""
         with no_dispatch(), torch._C.DisableTorchFunction():
             storage = torch.empty(self.end(), dtype=self.dtype, device="meta")
             return FakeTensor(mode, storage.as_strided(self.shape, self.stride, self.offset), torch.device("cpu"))
@@ -59,11 +59,11 @@ class Placeholder(torch.Tensor):
     """A tensor that will be computed on the mesh."""
 
     storage_id: Hashable
-    """Equal for tensors that are views of the same memory."""
+    """A value that is equal for placeholders that are views of the same memory."""
     origin: tuple[object, int] | None = None
     """The recorder that has produced the tensor, and its number there."""
     is_number = False
-    """Whether eager PyTorch would have a Python number here, which comes from item."""
+    """Whether the placeholder stands for the Python number that Tensor.item would have returned."""
 
     __torch_function__ = torch._C._disabled_torch_function_impl  # type: ignore[assignment]
 

@@ -16,7 +16,7 @@ from .scalars import digest
 
 
 class Evaluator:
-    """The part of a recording that answers one query."""
+    """Runs on the client the calls of a recording that answer one query."""
 
     def __init__(self, recording: Recording, query: Query) -> None:
         self._part = compact(sliced(recording, query.calls, {"answer": query.number}, {})).recording
@@ -52,12 +52,12 @@ def _laid_out(elements: Any, layout: Layout, is_overwritten: bool) -> torch.Tens
 
 
 def outcome_of(recording: Recording) -> Hashable:
-    """Returns a value that is equal for recordings in which Python has read the same of their batches."""
+    """Returns a value that is equal for recordings whose queries have had the same answers."""
     return tuple((query.number, digest(answer)) for query, answer in zip(recording.queries, recording.answers))
 
 
 class BatchGuard:
-    """Tells whether a recording holds for another batch of the same shapes."""
+    """Tells whether another batch of the same shapes gives a recording's queries the same answers."""
 
     def __init__(self, recording: Recording) -> None:
         pairs = zip(recording.queries, recording.answers, strict=True)

@@ -1,9 +1,9 @@
 """Runs a function without computing it, and records its ATen calls, forwards and backwards.
 
 A tensor is known if Python may read it: it is small, and does not depend on the batch or on anything that changes on
-the mesh. Calls on known tensors are recorded and also run, so that masks and step counters have their values. All
-other calls return a Placeholder, and a change in place is only recorded, which leaves the user's tensors as they were.
-Python may also read what depends only on known tensors and on the batch; see the module queries.
+the mesh. Calls on known tensors are recorded and also run, so that masks and step counters have their values. All other
+calls return a Placeholder, and a change in place is only recorded, which leaves the user's tensors as they were. Python
+may also read what depends only on known tensors and on the batch; see queries.py.
 """
 
 import math
@@ -35,7 +35,7 @@ from .scalars import digest, liftable
 from .signatures import Signature, SignatureCache, draw_seed, encode_call
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
-_MAX_DRAWN_ELEMENTS = 16  # Larger random tensors are noise for the device, not decisions of Python code.
+_MAX_DRAWN_ELEMENTS = 16  # A larger random tensor is taken for noise, which Python code does not read.
 _DATA_DEPENDENT_ERRORS = (fake_tensor.DataDependentOutputException, fake_tensor.DynamicOutputShapeException)
 _NOISE = {"rand", "randn", "randint", "rand_like", "randn_like", "randint_like", "bernoulli_", "uniform_", "normal_"}
 
@@ -96,28 +96,32 @@ class Recorder(TorchDispatchMode):
         self.random_calls: dict[int, RandomCall] = {}
         """The first random call for each seed of draw_seed. A seed repeats if PyTorch's generator is set back."""
         self.around_backward: Callable[[], AbstractContextManager[None]] = nullcontext
-        """Returns the context in which a call of backward runs."""
+        """A function that returns the context in which each call of backward runs."""
         self.answer: Callable[[Recording, Query], torch.Tensor | None] = lambda *_: None
-        """Returns the elements for a query, or None if Python must not read the batch."""
+        """A function that returns the elements for a query, or None if Python must not read the batch."""
         self._dataflow = Dataflow(self.recording)
         self._variables, self._signatures = variables, signatures
         self._identity = object()
 
         # These lists are indexed by a tensor's number.
         self._storages: list[Hashable] = []
-        self._bases: list[int] = []  # the tensor of which it is a view, or itself
-        self._values: list[torch.Tensor | None] = []  # its elements, if it was known when it was made
+        self._bases: list[int] = []  # This is the number of the tensor's base.
+        self._values: list[torch.Tensor | None] = []  # This has its elements, if it was known when it was made.
 
-        self._numbers: dict[int, tuple[torch.Tensor, int]] = {}  # by the ID of a tensor that is no Placeholder of ours
-        self._inputs: dict[str, int] = {}  # by the name of a variable
-        self._names: dict[int, str] = {}  # the inverse
-        self._foreign: set[int] = set()  # constants whose changes nobody would see
-        self._unused_empties: set[int] = set()  # known results of aten.empty
-        self._stale: set[int] = set()  # bases that a call has changed without running
-        self._random: set[int] = set()  # known bases that depend on a random number
-        self._draws: dict[int, tuple[int, torch.Tensor]] = {}  # by call: the index into Recording.draws, and the value
+        # This gives the number of each tensor that is no Placeholder of this recorder, by the tensor's ID.
+        self._numbers: dict[int, tuple[torch.Tensor, int]] = {}
+        self._inputs: dict[str, int] = {}  # This maps a variable's name to its number.
+        self._names: dict[int, str] = {}  # This maps a variable's number to its name.
+        # These constants are tensors that no root leads to, so a change to them could not be carried to the next step.
+        self._foreign: set[int] = set()
+        self._unused_empties: set[int] = set()  # These known results of aten.empty have not been used yet.
+        self._stale: set[int] = set()  # A call that was recorded but not run has overwritten these bases.
+        self._random: set[int] = set()  # These known bases depend on a random number.
+        # For each random call that has also run on the client, this has its index in Recording.draws and its result.
+        self._draws: dict[int, tuple[int, torch.Tensor]] = {}
         self._reads_draws = False
-        self._forward_locations: dict[int, Location] = {}  # by the sequence number of an autograd node
+        # This has the source line of each forward call, by the sequence number of its autograd node.
+        self._forward_locations: dict[int, Location] = {}
 
     @classmethod
     def _should_skip_dynamo(cls) -> bool:
@@ -125,7 +129,7 @@ class Recorder(TorchDispatchMode):
         return False
 
     def add_input(self, source: Any, key: Hashable, layout: Layout) -> Placeholder:
-        """Returns a tensor that each step gets as data."""
+        """Adds an input to the recording, such as a tensor of the batch, and returns its placeholder."""
         tensor = Placeholder(layout, object())
         number = self._new(layout, tensor.storage_id)
         self.recording.inputs.append(Input(number, source, key, layout))
@@ -137,7 +141,10 @@ class Recorder(TorchDispatchMode):
         return self.find(tensor) is not None
 
     def has_made(self, tensor: torch.Tensor) -> bool:
-        """Reports whether a tensor is the result of a call, or has been changed by one that did not run."""
+        """Reports whether the recording, and not the tensor's own memory, says what a tensor's elements are.
+
+        That holds for all tensors that the function has used or made, except for unchanged constants from outside.
+        """
         number = self.find(tensor)
         if number is None:
             return False
@@ -147,7 +154,8 @@ class Recorder(TorchDispatchMode):
         return self._is_known(self.number(tensor))
 
     def is_unchanged(self, tensor: torch.Tensor, name: str | None = None) -> bool:
-        """Reports whether a tensor is a variable, or that one, with the value that it had before the function ran."""
+        """Reports whether a tensor is a variable that the function has not overwritten. A name asks for that variable.
+        """
         number = self.number(tensor)
         is_variable = number in self._names if name is None else self._names.get(number) == name
         return is_variable and number not in self.recording.overwritten
@@ -167,7 +175,7 @@ class Recorder(TorchDispatchMode):
         self._bind(tensor, self.number(data))
 
     def number(self, tensor: torch.Tensor) -> int:
-        """Returns a tensor's number. At its first use, a tensor from outside becomes an input."""
+        """Returns a tensor's number. A tensor that the function has not created becomes an input at its first use."""
         number = self.find(tensor)
         if number in self._unused_empties:
             self._unused_empties.remove(number)
@@ -184,7 +192,11 @@ class Recorder(TorchDispatchMode):
         return number
 
     def finish(self) -> Recording:
-        """Ends the recording. If Python has read a random number, the numbers that were drawn here become constants."""
+        """Ends the recording, and returns it.
+
+        If Python has read a random number, the mesh must compute with the very numbers that Python has seen. The random
+        calls that have run on the client are then replaced by their results, as constants.
+        """
         for index, (position, value) in self._draws.items() if self._reads_draws else ():
             call, constant = self.recording.calls[index], (TENSOR, self._constant(value))
             if schema_of(call.op).written:
@@ -202,6 +214,7 @@ class Recorder(TorchDispatchMode):
         return found[1] if found else None
 
     def _bind(self, tensor: Any, number: int) -> Any:
+        """Makes a number stand for a tensor from now on, and returns the tensor."""
         if type(tensor) is Placeholder:
             tensor.origin = self._identity, number
         else:
@@ -211,6 +224,7 @@ class Recorder(TorchDispatchMode):
     def _new(
         self, layout: Layout, storage: Hashable, value: torch.Tensor | None = None, base: int | None = None
     ) -> int:
+        """Assigns the next number to a tensor with a layout, and returns that number."""
         number = len(self.recording.layouts)
         self.recording.layouts.append(layout)
         self._storages.append(storage)
@@ -257,6 +271,7 @@ class Recorder(TorchDispatchMode):
         return value
 
     def _query(self, number: int) -> torch.Tensor:
+        """Computes an unknown tensor from the batch so that Python can read it, or refuses if it depends on more."""
         recording = self.recording
         self._dataflow.update(recording)
         calls = self._dataflow.calls_for([number])
@@ -308,12 +323,14 @@ class Recorder(TorchDispatchMode):
                 return call_for_each(op, args, kwargs)
         if torch.Tag.inplace_view in op.tags:
             return self._restride(op, args, kwargs)
-        if not torch.is_grad_enabled() and _is_composite(op):  # Inference mode skips autograd, which decomposes these.
+        # Autograd usually decomposes composite operators, but inference mode skips autograd.
+        if not torch.is_grad_enabled() and _is_composite(op):
             with self:
                 return op.decompose(*args, **kwargs)
         return self._call(op, args, kwargs)
 
     def _view_of(self, number: int, layout: Layout, viewed: torch.Tensor) -> torch.Tensor:
+        """Returns a view of a numbered tensor, which has elements only if that tensor is known."""
         with torch.inference_mode(viewed.is_inference()), torch._C._AutoDispatchBelowADInplaceOrView():
             value = self._values[number]
             if value is not None and self._is_known(number):
@@ -337,6 +354,7 @@ class Recorder(TorchDispatchMode):
         return self._bind(tensor, number)
 
     def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Records one call, and returns its results. The call also runs if its operands are known and it is small."""
         lifted = liftable(op, args)
         # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round.
         templates, tensors, scalars = encode_call(lifted or args, kwargs, None if lifted is None else math.inf)
@@ -385,7 +403,7 @@ class Recorder(TorchDispatchMode):
         return call.op(*args, **kwargs)
 
     def _evaluate(self, call: Call) -> Any:
-        """Runs a call that reads elements, such as item or nonzero. Its tensors become constants."""
+        """Runs a call that reads elements, such as item or nonzero. The tensors that it returns become constants."""
         args, kwargs = arguments(call, self._read, self.recording.scalars.__getitem__)
         result = call.op(*args, **kwargs)
         for leaf in flattened(result):
@@ -412,7 +430,11 @@ class Recorder(TorchDispatchMode):
         return self._bind(tensor, number)
 
     def _draw(self, call: Call, signature: Signature, runs: bool) -> tuple[Call, bool]:
-        """Prepares a random call, and reports whether it also runs here in case Python reads its result."""
+        """Takes note of a random call.
+
+        It returns the call to record, and whether to run it on the client too, in case Python reads its result. The
+        argument runs says whether its operands would allow that.
+        """
         self.recording.draws.append(None)
         if signature.generator is not None:
             if not runs:
@@ -433,6 +455,7 @@ class Recorder(TorchDispatchMode):
         return call._replace(repeats=earlier), runs and earlier in self._draws
 
     def _note_randomness(self, call: Call, operands: Sequence[int], bases: Sequence[int], result: Any) -> None:
+        """Marks the bases that a call has written as random, if the call or one of its operands is random."""
         if schema_of(call.op).is_random:
             self._draws[len(self.recording.calls)] = len(self.recording.draws) - 1, result.clone()
         elif not any(self._bases[n] in self._random for n in operands) or self._is_certain(call):
@@ -440,7 +463,10 @@ class Recorder(TorchDispatchMode):
         self._random.update(bases)
 
     def _is_certain(self, call: Call) -> bool:
-        """Reports whether a call compares rand's result with a bound that it never crosses, as LayerDrop at 0 does."""
+        """Reports whether a call compares the result of rand with a bound outside (0, 1), which has one outcome.
+
+        LayerDrop does that at a rate of zero, and must not count as Python reading a random number.
+        """
         if call.op not in (aten.lt.Scalar, aten.ge.Scalar):
             return False
         (number, bound), _ = arguments(call, lambda n: n, self.recording.scalars.__getitem__)

@@ -11,7 +11,8 @@ from .._base.source import Location, describe
 from .._ops.aten import written_arguments
 from .placeholder import Layout
 
-# The arguments of a call are stored as templates. A template is a hashable value, or a tuple that starts with a tag.
+# The arguments of a call are stored as *templates*, which hold no tensors and can be hashed and compared. A template is
+# the argument itself, or a tuple that starts with one of the following tags and has the form beside it.
 TENSOR = "tensor"  # (TENSOR, the tensor's number)
 SCALAR = "scalar"  # (SCALAR, an index into Recording.scalars, int or float)
 LIST = "list"  # (LIST, template, ...)
@@ -26,7 +27,7 @@ class Input(NamedTuple):
     number: int
     source: Literal["variable", "batch", "constant", "scalar", "hyperparameters"]
     key: Any
-    """The name of a variable, and otherwise an index into the list that the source names."""
+    """The variable's name if the source is "variable". Otherwise it is an index into the list that the source names."""
     layout: Layout
 
 
@@ -43,7 +44,7 @@ class Call(NamedTuple):
 
 
 class Backward(NamedTuple):
-    """A call of backward, with its range of Recording.calls."""
+    """A call of backward, whose operators are Recording.calls[start:end]."""
 
     start: int
     end: int
@@ -59,13 +60,13 @@ class Query(NamedTuple):
     calls: tuple[int, ...]
     """The indices of the calls that lead to the tensor."""
     buffers: Mapping[str, torch.Tensor]
-    """The variables that those read, which no step changes."""
+    """The variables that those calls read. No step changes them."""
     location: Location
 
 
 @dataclass
 class Recording:
-    """Two recordings with the same signature differ only in their scalars and constants."""
+    """The ATen calls of one run of a function, with their inputs and their results."""
 
     inputs: list[Input] = field(default_factory=list)
     calls: list[Call] = field(default_factory=list)
@@ -81,21 +82,23 @@ class Recording:
     scalars: list[float] = field(default_factory=list)
     constants: list[torch.Tensor] = field(default_factory=list)
     locations: list[Location] = field(default_factory=list)
-    """The source of each call."""
+    """The source line of each call."""
     reads: list[Hashable] = field(default_factory=list)
-    """Identifies the elements of each tensor that Python has read, apart from the queries."""
+    """A digest of each known tensor that Python has read."""
     queries: list[Query] = field(default_factory=list)
     answers: list[torch.Tensor] = field(default_factory=list)
     draws: list[torch.Tensor | None] = field(default_factory=list)
-    """The result of each random call that has run here because Python reads it, and None for the others."""
+    """One item for each random call: its result if it was drawn on the client because Python reads it, or else None."""
     draw_location: Location = ()
     """Where Python first reads a random number."""
     backwards: list[Backward] = field(default_factory=list)
-    """The backward passes, if the step is to be divided among devices."""
+    """The backward passes. They are noted only if the step is to be divided among devices."""
     bytes: int = 0
     """The size of all tensors that the calls allocate."""
 
     def signature(self) -> Hashable:
+        """Returns a value that is equal for recordings that differ only in their scalars and their constants' elements.
+        """
         return tuple(self.inputs), tuple(self.calls), tuple(self.results.items()), tuple(self.assigned.items())
 
     def describe(self, name: str) -> str:
@@ -118,11 +121,12 @@ class Recording:
         return found
 
     def has_host_draws(self) -> bool:
+        """Reports whether random numbers were drawn on the client because Python reads them."""
         return any(draw is not None for draw in self.draws)
 
 
 def fill(template: Any, tensor: Callable[[int], Any], scalar: Callable[[int], Any]) -> Any:
-    """Returns the argument that a template stands for."""
+    """Returns the argument that a template stands for. The two functions look up a tensor and a scalar by number."""
     if type(template) is not tuple:
         return template
     tag = template[0]
@@ -138,7 +142,7 @@ def fill(template: Any, tensor: Callable[[int], Any], scalar: Callable[[int], An
 def arguments(
     call: Call, tensor: Callable[[int], Any], scalar: Callable[[int], Any]
 ) -> tuple[list[Any], dict[str, Any]]:
-    """Returns a call's positional and keyword arguments."""
+    """Returns a call's positional and keyword arguments. The two functions look up a tensor and a scalar by number."""
     args = [fill(arg, tensor, scalar) for arg in call.args]
     return args, {name: fill(arg, tensor, scalar) for name, arg in call.kwargs}
 
@@ -157,7 +161,7 @@ class Schema(NamedTuple):
     written: tuple[str, ...]
     """The arguments that it changes in place."""
     returned: tuple[str | None, ...]
-    """For each result, the changed argument that it is, or None."""
+    """For each result, the name of the argument that the operator changes and returns there, or None."""
     is_view: bool
     is_random: bool
 

@@ -1,4 +1,9 @@
-"""Turns the Python numbers that differ between steps, such as a learning rate, into inputs of one graph."""
+"""Turns the Python numbers that differ between steps, such as a learning rate, into inputs of one graph.
+
+Compiling a graph for each value would be far too slow. The scalars and the constant tensors that have varied so far are
+therefore packed into one float32 vector for each step, the *host values*. A *slot* is a position in that vector. A
+number that has never varied stays a constant of the graph.
+"""
 
 import functools
 import hashlib
@@ -14,7 +19,7 @@ from .._base.errors import Unsupported
 from .._base.tree import Array, to_numpy
 from .recording import Recording, arguments
 
-LARGEST_EXACT_INTEGER = 2**24  # in float32, which is the type of everything on the device
+LARGEST_EXACT_INTEGER = 2**24  # The device computes in float32, which rounds larger integers.
 
 
 def _scaled(x: Any, factor: Any) -> Any:
@@ -34,12 +39,13 @@ def _pow(base: Any, exponent: Any) -> Any:
     return (base.log() * exponent).exp() if exponent.is_floating_point() else torch.pow(base, exponent)
 
 
-# The runner has a formula of its own for each of these exponents, if it is a constant.
+# The runner computes a power with one of these exponents in a special way, but only if the exponent is a constant.
 _SPECIAL_EXPONENTS = (-2, -1, -0.5, 0, 0.5, 1, 2, 3, 4)
 POWERS = (torch.ops.aten.pow.Tensor_Scalar, torch.ops.aten.pow_.Scalar)
 
-# Each formula equals the operator of its name, but also takes tensors where the operator needs Python numbers. It must
-# give the same bits, because a number that varies in a whole run can be constant in each job of a run that is cut.
+# A lifted number reaches the graph as a tensor, which an operator with a scalar argument cannot take. Each formula
+# equals the operator of its name, but takes tensors for those arguments. It must give the same bits as the operator,
+# because a number that varies over a whole run can be constant within each job when the run is split into several.
 _FORMULAS: dict[str, Callable[..., Any]] = {
     "add": lambda x, other, alpha=1: x + _scaled(other, alpha),
     "sub": lambda x, other, alpha=1: x - _scaled(other, alpha),
@@ -78,9 +84,9 @@ def formula_of(op: Any) -> Callable[..., Any] | None:
 
 
 def liftable(op: Any, args: Sequence[Any]) -> Sequence[Any] | None:
-    """Returns a call's arguments if its numbers can become inputs.
+    """Returns a call's arguments if its numbers can be lifted, and otherwise None.
 
-    An exponent then has the type float only if it is a fraction, which selects its formula.
+    An exponent that is a whole number is converted to int, because its type selects the formula for the power.
     """
     if op not in POWERS:
         return args if formula_of(op) is not None else None
@@ -100,20 +106,20 @@ def digest(tensor: torch.Tensor) -> str:
 
 @dataclass(frozen=True)
 class StepValues:
-    """The scalars and constants of one step. Optimizers repeat a scalar for each parameter, so it is kept once."""
+    """The scalars and constants of one step. Optimizers repeat a scalar for each parameter, so each is stored once."""
 
     distinct: bytes
     positions: bytes
-    """The index into distinct of each scalar."""
+    """For each scalar, its index in distinct, as int32. distinct holds float64."""
     constants: tuple[tuple[int, bytes], ...]
-    """The elements of the constants that differ from those of the variant's first step."""
+    """The index and the float32 elements of each constant that differs from that of the first recording."""
 
     def scalars(self) -> Array:
         return np.frombuffer(self.distinct, np.float64)[np.frombuffer(self.positions, np.int32)]
 
 
 class Slots(NamedTuple):
-    """The positions in a step's vector of host values."""
+    """Where the varying scalars and constants are in a step's vector of host values."""
 
     scalars: tuple[tuple[int, int], ...]
     """Pairs of an index into Recording.scalars and a position. Scalars that are always equal share a position."""
@@ -123,7 +129,7 @@ class Slots(NamedTuple):
 
 
 class HostValues:
-    """Finds the scalars and constants that differ between the recordings of one signature."""
+    """Finds the scalars and constants that differ between recordings with the same graph, and assigns them slots."""
 
     def __init__(self, first: Recording) -> None:
         self._constants = first.constants
@@ -131,12 +137,13 @@ class HostValues:
         self._bits = np.array(first.scalars, np.float64).view(np.int64)
         self._must_be_exact = _integer_operands(first)
         self._varies = np.zeros(len(self._bits), bool)
-        self._classes = np.zeros(len(self._bits), np.int64)  # equal for scalars that were equal in every step
+        # Two scalars have the same class, and can share a slot, if they were equal in every step.
+        self._classes = np.zeros(len(self._bits), np.int64)
         self._varying_constants: set[int] = set()
-        self._positions: dict[bytes, bytes] = {}  # lets steps share equal values
+        self._positions: dict[bytes, bytes] = {}  # Steps with equal positions share one copy of them.
 
     def add(self, recording: Recording) -> StepValues:
-        """Takes note of a step, and returns what vector needs to know about it."""
+        """Takes note of a step's scalars and constants, and returns them in the form that the method vector takes."""
         constants = self.add_constants(enumerate(recording.constants))
         return self.add_scalars(np.array(recording.scalars, np.float64), constants)
 
@@ -153,7 +160,7 @@ class HostValues:
         return tuple(constants)
 
     def add_scalars(self, scalars: Array, constants: tuple[tuple[int, bytes], ...]) -> StepValues:
-        """Is like add for a step that has the constants of an earlier one."""
+        """Is like add, given the step's scalars and a result of add_constants."""
         bits = scalars.view(np.int64)
         distinct, positions = np.unique(bits, return_inverse=True)
         differs = bits != self._bits
@@ -164,7 +171,7 @@ class HostValues:
         return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), constants)
 
     def slots(self) -> Slots:
-        """Places everything that has varied so far."""
+        """Assigns a slot to each scalar and constant that has varied so far."""
         varying = np.flatnonzero(self._varies)
         classes, positions = np.unique(self._classes[varying], return_inverse=True)
         constants, size = [], len(classes)
@@ -174,7 +181,7 @@ class HostValues:
         return Slots(tuple(zip(varying.tolist(), positions.tolist())), tuple(constants), size)
 
     def vector(self, step: StepValues, slots: Slots) -> Array:
-        """Returns a step's input."""
+        """Returns a step's vector of host values."""
         vector = np.empty(slots.size, np.float32)
         if slots.scalars:
             indices, positions = np.array(slots.scalars).T
@@ -188,7 +195,10 @@ class HostValues:
 
 
 def _integer_operands(recording: Recording) -> Array:
-    """Marks the scalars of integer arithmetic. PyTorch itself rounds the others, such as the divisor of a mean."""
+    """Marks the scalars that take part in integer arithmetic, and so must be exact.
+
+    PyTorch itself converts any other integer to a float, such as the divisor of a mean.
+    """
     marked = np.array([isinstance(scalar, int) for scalar in recording.scalars], bool)
     for call in recording.calls:
         tensors = [number for number in call.results if number is not None]

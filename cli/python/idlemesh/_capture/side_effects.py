@@ -6,7 +6,7 @@ from typing import Any
 from .objects import Path, name_of
 from .snapshot import Leaf
 
-ABSENT = ("absent",)  # the leaf of a member that an object does not have
+ABSENT = ("absent",)  # This leaf stands for a member that an object does not have.
 
 
 def difference(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> dict[Path, Leaf]:
@@ -22,7 +22,7 @@ def difference(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> dict[
 
 
 def is_object(leaf: Leaf) -> bool:
-    """Reports whether a leaf is something that a journal cannot create."""
+    """Reports whether a leaf describes an instance or a function, which cannot be rebuilt from the leaf alone."""
     return type(leaf) is tuple and leaf[0] in ("object", "other")
 
 

@@ -19,17 +19,28 @@ from .placeholder import Placeholder
 
 GENERATORS = (random.Random, np.random.Generator, np.random.RandomState, torch.Generator)
 _MAX_DEPTH = 60
-_MAX_ELEMENTS = 1024  # of an array whose elements are watched
+_MAX_ELEMENTS = 1024  # A snapshot copies the elements of an array or a set only up to this size.
 
 Leaf = Any
-"""What is at a path: a primitive, or a tuple that starts with its kind. Its parts can be written as JSON."""
+"""Describes the value at a path, in a form that can be written as JSON.
+
+A number, a string or None stands for itself. Anything else is a tuple that starts with its kind:
+
+- ("list", length), ("tuple", length) and ("dict", labels) are containers, whose items have leaves of their own.
+- ("object", labels, kind_name) is any other object with members.
+- ("other", type name, detail) is an opaque object.
+- ("same", path) is an object that an earlier path already leads to.
+- ("array", dtype, shape, elements) and ("set", items) are small NumPy arrays and sets.
+- ("value", dtype, shape, elements) is a small tensor that stays on the client.
+- ("original", name) is one of the user's tensors, and ("variable", name, dtype, row) is one that a step has created.
+"""
 
 Limit = Callable[[Any, dict[str, Any]], dict[str, Any]]
-"""Selects the members of an object that a snapshot follows."""
+"""Is given an object and its members, and returns the members that a snapshot should follow."""
 
 
 class Found(NamedTuple):
-    """A tensor, and where it is."""
+    """A tensor that a snapshot has found, with its path."""
 
     path: Path
     tensor: torch.Tensor
@@ -37,6 +48,8 @@ class Found(NamedTuple):
 
 
 class _Saved(NamedTuple):
+    """An object with the members that it had when the snapshot was taken."""
+
     target: Any
     members: dict[str, Any]
     items: list[tuple[Any, Any]]
@@ -55,13 +68,15 @@ class Snapshot:
         in_optimizer: bool = False,
         ignored: Collection[int] = (),
     ) -> None:
-        """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters.
+        """Walks through everything that the roots lead to.
 
+        limit can keep the walk from following some members. If it returns another dict than it is given, restore leaves
+        that object alone. Without keeps_counters, restore also leaves the counter tensors of optimizers alone.
         in_optimizer says that the roots are parts of optimizers or schedulers. ignored has the IDs of objects that the
         snapshot leaves out.
         """
         self.leaves: dict[Path, Leaf] = {}
-        """Everything but the tensors."""
+        """The description of each value that is no tensor."""
         self.tensors: list[Found] = []
         self.objects: dict[int, tuple[Path, Any]] = {}
         """The first path to each mutable object, by its ID."""
@@ -71,8 +86,10 @@ class Snapshot:
         self._differing: weakref.WeakKeyDictionary[Snapshot, list[_Saved]] = weakref.WeakKeyDictionary()
         self._limit, self._keeps_counters = limit, keeps_counters
         self._saved: list[_Saved] = []
-        self._contents: list[tuple[Any, Any]] = []  # small arrays and sets, with copies
-        # A root, or an item of one, gets that name even if an earlier one leads to it.
+        # Each small array, set and counter is paired with a copy of its content.
+        self._contents: list[tuple[Any, Any]] = []
+        # An object is named by the first path that reaches it. The roots, and the modules and optimizers directly in
+        # them, are entered first, so that they get their short names even if an earlier root also leads to them.
         for path, root in roots.items():
             self.objects.setdefault(id(root), (path, root))
             for label, item in (members(root) or {}).items() if isinstance(root, (list, tuple, dict)) else ():
@@ -115,13 +132,14 @@ class Snapshot:
     def restore(self, current: "Snapshot | None" = None) -> None:
         """Gives every object the members that it had, and every small array its elements.
 
-        A snapshot that is current saves looking at the objects on which both agree.
+        If the caller passes a snapshot of the objects as they are now, only the objects that differ from it are
+        visited.
         """
         _restore(self._saved if current is None else self._differing_from(current), self._contents)
 
     @contextmanager
     def restored(self) -> Iterator[None]:
-        """Restores the objects only for the context, including those that no root leads to any longer."""
+        """Restores the objects for the duration of the context, and then gives them their present members back."""
         saved = [_save(x.target, _all_members(x.target)) for x in self._saved]
         contents = [(x, x.clone() if isinstance(x, torch.Tensor) else x.copy()) for x, _ in self._contents]
         self.restore()
@@ -145,7 +163,8 @@ class Snapshot:
         is_tensor = isinstance(x, torch.Tensor)
         if is_tensor:
             self.tensors.append(Found(path, x, in_optimizer))
-        if not isinstance(x, tuple) and not is_named_value(x):  # What cannot change is simply described each time.
+        # An immutable value is described again at each path, even if it is the same object.
+        if not isinstance(x, tuple) and not is_named_value(x):
             first = self.objects.setdefault(id(x), (path, x))[0]
             if first != path:
                 if not is_tensor:
@@ -203,7 +222,7 @@ def _restore(objects: list[_Saved], contents: list[tuple[Any, Any]]) -> None:
 
 
 def leaf_of(x: Any) -> Leaf:
-    """Describes anything but a tensor."""
+    """Returns the leaf for any value but a tensor."""
     if type(x) in PRIMITIVES or isinstance(x, np.generic):
         return x if type(x) in PRIMITIVES else x.item()
     found = members(x)
@@ -226,7 +245,7 @@ def is_counter(tensor: torch.Tensor, in_optimizer: bool) -> bool:
 
 
 def value_leaf(tensor: torch.Tensor) -> Leaf:
-    """Describes a tensor whose elements are part of the host's state."""
+    """Returns the leaf for a tensor that stays on the client. The leaf has its elements unless it is large."""
     if tensor.numel() > _MAX_ELEMENTS:
         return "other", "Tensor", id(tensor)
     return "value", str(tensor.dtype), tuple(tensor.shape), tuple(tensor.flatten().tolist())
@@ -259,7 +278,7 @@ def _equal(x: Any, copy: Any) -> bool:
 
 
 class RandomState:
-    """The state of the global random generators and of some others."""
+    """The state, at one moment, of the global generators of Python, NumPy and PyTorch, and of the given generators."""
 
     def __init__(self, generators: list[Any]) -> None:
         self._generators = [random, np.random, *generators]
@@ -267,7 +286,7 @@ class RandomState:
         self._torch = torch.get_rng_state()
 
     def has_advanced(self) -> bool:
-        """Reports whether a number has been drawn, other than from PyTorch's generator, which the mesh replaces."""
+        """Reports whether any generator but PyTorch's global one has been used since this state was taken."""
         return any(not _same(get_state(x), state) for x, state in zip(self._generators, self._states))
 
     def restore(self) -> None:

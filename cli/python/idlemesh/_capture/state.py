@@ -21,12 +21,15 @@ from .recorder import Recorder
 from .snapshot import GENERATORS, Found, Leaf, RandomState, Snapshot, is_counter, value_leaf
 
 LRScheduler = torch.optim.lr_scheduler.LRScheduler
-NUMBER = "number"  # the type in the leaf of a variable that stands for a Python number
+NUMBER = "number"  # A leaf has this in place of a dtype if its variable stands for a Python number.
 
 
 @dataclass(frozen=True, eq=False)
 class Variable:
-    """A tensor on the device. It stays a constant unless a step changes it."""
+    """A named tensor on the device. The graph treats it as a constant unless a step changes it.
+
+    A *stacked* variable joins several of the user's tensors along a new first axis, as for both moments of Adam.
+    """
 
     name: str
     paths: tuple[Path, ...]
@@ -55,7 +58,7 @@ class Variable:
 
 @dataclass
 class View:
-    """The objects between two steps."""
+    """The user's objects between two steps: a snapshot of them, and the variable for which each tensor stands."""
 
     snapshot: Snapshot
     leaves: dict[Path, Leaf]
@@ -65,7 +68,7 @@ class View:
     """The variable for which a tensor stands, by its ID."""
     on_host: set[int]
     counters: dict[Path, Leaf]
-    """The values in the state of traced optimizers that Python computes. They are not among the leaves."""
+    """The counters of traced optimizers. They change in every step, so they are kept out of leaves and fingerprint."""
 
     @functools.cached_property
     def fingerprint(self) -> bytes:
@@ -90,9 +93,10 @@ class View:
 
 
 class _WithoutOptimizers:
-    """Limits a snapshot to what the class Optimizers does not follow: no scheduler, and no optimizer's settings.
+    """Keeps schedulers and the optimizers' parameter groups out of a snapshot.
 
-    It follows the state of a traced optimizer, but keeps the snapshot from restoring it, because a proxy advances it.
+    Those change in every step, and _training/optimizers.py follows them separately. The state of a traced optimizer is
+    in the snapshot, but is never restored, because steps that skip the user's code advance it too.
     """
 
     def __init__(self) -> None:
@@ -110,14 +114,17 @@ class _WithoutOptimizers:
 
 
 def _identity(tensor: torch.Tensor) -> Hashable:
-    """Returns a value that a parameter shares with its .data."""
+    """Returns a key that is equal for tensors with the same memory and layout, such as a parameter and its .data."""
     if isinstance(tensor, Placeholder) or tensor.layout is not torch.strided or not tensor.numel():
         return id(tensor)
     return storage_id(tensor), Layout.of(tensor)
 
 
 before_tracing: ContextVar[Callable[[], None] | None] = ContextVar("before_tracing", default=None)
-"""Makes a script's tensors on the mesh ordinary ones, because tracing needs their memory."""
+"""Holds a function that State calls first, if a script's session has set one.
+
+The function turns the script's tensors on the mesh into ordinary ones, because tracing needs their memory.
+"""
 
 
 class State:
@@ -133,7 +140,8 @@ class State:
         """The names of the variables that a step has changed."""
         self._paths: dict[Path, Any] = {(label,): root for label, root in roots.items()}
         self._originals: dict[Hashable, str] = {}
-        self._made = WeakIdKeyDictionary()  # tensors with stale elements that a step has left in the objects
+        # This has the tensors that a recorded step has created and left in the objects.
+        self._made = WeakIdKeyDictionary()
         self.view: View
 
     @contextmanager
@@ -186,7 +194,7 @@ class State:
         return self.view.snapshot.is_current()
 
     def refresh(self) -> None:
-        """Looks at the objects again, after something else than a recorded step has changed them."""
+        """Takes a new view of the objects, after something other than a recorded step has changed them."""
         self.view = self._view(self._look())
 
     def go_to(self, view: View) -> None:
@@ -199,6 +207,8 @@ class State:
         return self.view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
 
     def is_known(self, name: str) -> bool:
+        """Reports whether Python may read a variable: it must be a buffer or a plain tensor that no step has changed.
+        """
         originals = self.variables[name].originals
         if originals is None or name in self.changing:
             return False
@@ -208,7 +218,7 @@ class State:
         return id(tensor) in self.view.on_host
 
     def end_step(self, recorder: Recorder) -> dict[str, int]:
-        """Looks at the objects after a recorded step, and returns the number of each variable's new value."""
+        """Takes a new view after a recorded step, and returns the number of each changed variable's new value."""
         before, snapshot = self.view, self._look()
         for path, tensor, in_optimizer in snapshot.tensors:
             is_host_value = is_counter(tensor, in_optimizer) and recorder.has_seen(tensor) and recorder.is_known(tensor)
@@ -235,7 +245,7 @@ class State:
 
     def _name_originals(self, snapshot: Snapshot) -> None:
         self._originals, self.changing = {}, set()
-        # A parameter gives its name to the aliases of its memory.
+        # Parameters come first, so that an alias of a parameter's memory gets the parameter's name.
         ordered = sorted(snapshot.tensors, key=lambda found: not isinstance(found.tensor, torch.nn.Parameter))
         for path, tensor, in_optimizer in ordered:
             if not is_counter(tensor, in_optimizer) and _identity(tensor) not in self._originals:
@@ -245,11 +255,12 @@ class State:
                 )
 
     def _find_originals(self) -> None:
-        """Identifies the original tensors again, because those of another device have a new copy on the CPU."""
+        """Indexes the originals by their memory again, because each borrowing copies a GPU's tensors to the CPU."""
         variables = (self.variables[name] for name in self._originals.values())
         self._originals = {_identity(v.originals[0]): v.name for v in variables if v.originals}
 
     def _view(self, snapshot: Snapshot) -> View:
+        """Names the tensors of a snapshot, and declares a variable for each one that a step has created."""
         view = View(snapshot, dict(snapshot.leaves), {}, {}, set(), {})
         for path, tensor, in_optimizer in snapshot.tensors:
             is_made = isinstance(tensor, Placeholder) or tensor in self._made

@@ -32,12 +32,12 @@ def _names() -> dict[int, str]:
 
 
 def stock_name(x: Any) -> str | None:
-    """Returns the name of such a function, or of such a layer's class."""
+    """Returns the name of one of PyTorch's functions, or of the class of a layer without weights, or else None."""
     return None if isinstance(x, type) else _names().get(id(type(x) if isinstance(x, torch.nn.Module) else x))
 
 
 def from_stock(name: str) -> Any:
-    """Returns the function, or a layer without its settings. It returns None for any other name."""
+    """Is the inverse of stock_name, and returns None for an unknown name. The caller must set a layer's attributes."""
     found = _by_name().get(name)
     if not isinstance(found, type):
         return found

@@ -5,6 +5,11 @@ must be able to load both, at whichever step the run has ended. The client there
 every step while it prepares the job, and the job carries that log as one more variable. The log is called the
 *journal*. A `Checkpoint` is the tensors after some step, together with the journal replayed up to that step.
 
+A *sample* is one step of a job, and a *line* has its metrics. A run may continue earlier runs, its *predecessors*, and
+may consist of several jobs. A *variable* is a tensor that the job stores, and an *original* is a tensor that the user's
+objects had before the run. A *path* leads from the user's objects to a value, and a *leaf* describes that value; see
+_capture/snapshot.py. *Format 1* is the journal of an earlier release, which can still be loaded.
+
 - journal.py writes the journal, and checkpoint.py reads it.
 - keep.py selects the checkpoints that the mesh retains.
 - download.py gets a checkpoint from a job, and archive.py from a file. legacy.py loads runs without a journal.

@@ -25,7 +25,7 @@ _DAMAGE = (zipfile.BadZipFile, zlib.error, EOFError, LookupError, RuntimeError, 
 
 
 def write(checkpoint: Checkpoint, path: Path) -> None:
-    """Replaces the file only once the new one is complete."""
+    """Writes a checkpoint to a file. An existing file is replaced only once the new one is complete."""
     temporary = path.parent / f".{path.name}.{secrets.token_hex(4)}"
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -75,7 +75,11 @@ def read(path: Path) -> Checkpoint:
 
 
 def _read_run(archive: zipfile.ZipFile, unread: dict[str, zipfile.ZipInfo], manifest: Any) -> Checkpoint:
-    """Extracts each entry at most once and under a name of its own, so the archive decides no path and no size."""
+    """Extracts the checkpoint that a manifest describes.
+
+    Each entry is extracted at most once and under a generated name, so a crafted archive can neither choose a path nor
+    fill the disk.
+    """
     variables = Variables()
     for number, (name, entry) in enumerate(manifest["variables"].items()):
         path = variables.paths[name] = variables.directory / f"{number}.npy"
@@ -83,7 +87,7 @@ def _read_run(archive: zipfile.ZipFile, unread: dict[str, zipfile.ZipInfo], mani
             shutil.copyfileobj(source, target)
     checkpoint = Checkpoint(variables.history(manifest["journal"]), manifest["metrics"], variables, {}, "")
     checkpoint.header.is_last = manifest["is last"]  # A journal of format 1 does not say.
-    checkpoint.header.kept = {}  # The file outlasts the jobs that have those.
+    checkpoint.header.kept = {}  # The file outlasts the jobs that hold the kept checkpoints.
     if "predecessor" in manifest:
         checkpoint.inherit(_read_run(archive, unread, manifest["predecessor"]))
     return checkpoint

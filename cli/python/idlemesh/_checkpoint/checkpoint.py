@@ -24,7 +24,7 @@ from .._format.kept import Plan, decide
 from .._format.onnx import StoredTensor
 from .journal import FORMAT, GZIP, hash_of
 
-POSITION = "(position)"  # the root under which the journal has the fields of Position
+POSITION = "(position)"  # The journal has the fields of Position under this root.
 TRACE_FORMAT = 2
 SMALL_BYTES = 1 << 20  # A file of up to this size is downloaded when a run is resumed.
 _MAX_HEADER_BYTES = 1024
@@ -43,7 +43,7 @@ class Position(NamedTuple):
     data: int = 0
     """A checksum of all batches so far."""
     traces: int = 0
-    """A checksum of what the user's code has done with them."""
+    """A checksum of the operations that the user's code has applied to those batches."""
 
 
 @dataclass
@@ -53,9 +53,9 @@ class Header:
     originals: dict[str, Path] = field(default_factory=dict)
     """The path of each tensor that the objects had before the run."""
     changed: Sequence[str] = ()
-    """Those of them that are variables."""
+    """The names of the originals that the run changes."""
     float_shapes: dict[str, Sequence[int]] = field(default_factory=dict)
-    """With these, a later run can use the files of variables without reading them."""
+    """The shape of each floating-point variable, with which a later run can use its file without reading it."""
     earlier_lines: Sequence[str] = ()
     """The metrics of the run's earlier jobs."""
 
@@ -78,25 +78,28 @@ class Header:
     inherited: Sequence[tuple[Path, Leaf]] = ()
     """The first values of what the predecessors have changed, so that loading needs none of their journals."""
     types: dict[str, str] = field(default_factory=dict)
-    """The types of the originals that the predecessors have created, which new objects lack."""
+    """The dtype of each original that a predecessor has created, and that freshly built objects therefore lack."""
     moved: dict[str, Path] = field(default_factory=dict)
-    """Where new objects have each object that has taken the place of another."""
+    """For each object that the run has put in another's place, the path at which freshly built objects have it."""
     outdated: Sequence[tuple[Path, Sequence[Leaf]]] = ()
-    """Values from before the predecessors. An object that has one is out of date, and was not edited."""
+    """The values that each path has had before the predecessors changed it.
+
+    An object that still has such a value was never loaded, and must not be taken for one that the user has edited.
+    """
     hosts: Sequence[tuple[Path, str]] = ()
-    """Describes each optimizer and scheduler."""
+    """The path of each optimizer and scheduler, with the result of describe_optimizer."""
     settings: Sequence[tuple[Path, Leaf]] = ()
-    """Their numbers that the run does not change, such as the length of a schedule."""
+    """The numbers in the optimizers and schedulers that the run does not change, such as the length of a schedule."""
     frozen: dict[str, int] = field(default_factory=dict)
     """The checksum of each original that the run reads, but does not change."""
     edits: Sequence[tuple[int, Sequence[tuple[Path, Leaf]]]] = ()
-    """What the user has changed where the run was interrupted, with the number of calls up to there."""
+    """The values that the user has changed at each interruption, with the number of calls up to that point."""
     kept: dict[str, tuple[str, int]] = field(default_factory=dict)
     """The job and the run's number of samples for each checkpoint that earlier jobs have kept."""
     keep: Any = None
     """The encoded plan by which this job keeps checkpoints."""
     spans: Sequence[tuple[str, int, int]] = ()
-    """The run's earlier jobs."""
+    """The fields of a Span for each of the run's earlier jobs."""
     tensors: Sequence[tuple[str, str]] = ()
     """The name and the type of each tensor that the validation returns."""
     trace_format: int = 1
@@ -107,7 +110,7 @@ class Header:
 
 
 def _hashable(x: Any) -> Any:
-    """Gives a value from JSON its tuples back."""
+    """Turns the lists in a value from JSON back into tuples."""
     if isinstance(x, dict):
         return {key: _hashable(item) for key, item in x.items()}
     return tuple(map(_hashable, x)) if isinstance(x, list) else x
@@ -143,6 +146,7 @@ class History:
         return dict.fromkeys(paths, ABSENT) | known
 
     def after(self, samples: int) -> tuple[dict[Path, Leaf], Position]:
+        """Returns the Python values and the position after a number of the job's samples."""
         latest: dict[int, Any] = {}
         for entry in self._entries[: samples + 1]:
             for group, leaf in entry:
@@ -194,7 +198,7 @@ def kept_after(header: Header, job: str, lines: Sequence[str]) -> dict[str, Plac
 
 
 class Checkpoint:
-    """The state of a run after the samples of which there are metrics."""
+    """The state of a run after the last sample for which a job has printed metrics."""
 
     def __init__(
         self,
@@ -220,9 +224,9 @@ class Checkpoint:
         self.job = job
         """The job that has the checkpoint, unless it comes from a file."""
         self.objects: Mapping[str, Any] = {}
-        """The objects that have taken the place of others, in the process that has submitted the run."""
+        """The result of Journal.objects, which only the process that has submitted the run has."""
         self.predecessor: Checkpoint | None = None
-        """The run that a journal of format 1 has resumed, and on which it depends."""
+        """If the journal has format 1, the checkpoint that its run has resumed, without which it is incomplete."""
 
     @property
     def is_final(self) -> bool:
@@ -238,7 +242,7 @@ class Checkpoint:
 
     @property
     def spans(self) -> list[Span]:
-        """The run's jobs up to here. A file does not rely on any of them."""
+        """The run's jobs up to this checkpoint. The list is empty for a checkpoint from a file."""
         own = Span(self.job, len(self.header.earlier_lines), len(self.lines))
         return [*(Span(*span) for span in self.header.spans), own] if self.job else []
 
@@ -267,7 +271,7 @@ class Checkpoint:
         return tuple(shapes[name] if name in shapes else self.tensors[name].shape)
 
     def elements_of(self, name: str) -> StateFile | torch.Tensor:
-        """Returns a variable in the form that costs a new job the least."""
+        """Returns a variable for a new job: as a file on the mesh if it is large, and otherwise as its elements."""
         file = self.files.get(name)
         return file if file is not None and file.size > SMALL_BYTES else self.tensors[name]
 

@@ -53,7 +53,7 @@ class Outputs(Variables):
     """The variables in one directory of a job's outputs. A large one may be downloaded only when it is read."""
 
     def __init__(self, status: JobStatus, prefix: str, is_whole: bool, others: tuple[str, ...] = ()) -> None:
-        """With is_whole, everything is downloaded at once, and so are the outputs that start with one of the others."""
+        """With is_whole, all variables are downloaded at once, along with the outputs that have a prefix in others."""
         super().__init__()
         self._status, self._prefix = status, prefix
         self.root = self.directory / first_task(status)
@@ -107,7 +107,10 @@ def state_files(status: JobStatus, prefix: str = _LATEST) -> dict[str, StateFile
 
 
 def latest_checkpoint(status: JobStatus, is_whole: bool) -> Checkpoint:
-    """Returns the latest checkpoint of a run, given its newest job. Unless it is whole, large tensors stay away."""
+    """Returns the latest checkpoint of a run, given its newest job.
+
+    Unless is_whole is set, large tensors are downloaded only when they are read.
+    """
     try:
         return _checkpoint(status, "", is_whole)
     except NotFound:

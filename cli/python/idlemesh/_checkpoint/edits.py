@@ -1,6 +1,7 @@
-"""Tells what the user has changed since a run from what is merely out of date.
+"""Finds what the user has changed since a run, so that resuming keeps those changes.
 
-The comparison has three sides. A value that is as it was before the run, or as a load has left it, gets the
+An object may differ from the checkpoint because the user has edited it, or merely because the checkpoint was never
+loaded into it. This is a three-way merge: a value that is as it was before the run, or as a load has left it, gets the
 checkpoint's. Any other value is the user's own, and stays.
 """
 
@@ -53,7 +54,10 @@ def _describe(x: Any, like: Leaf) -> Leaf:
 
 
 def edited_values(run: Origin, loaded: Origin | None, current: Mapping[Path, Leaf]) -> list[Path]:
-    """Returns the paths at which the objects have values of the user's own. They may hold a loaded checkpoint."""
+    """Returns the paths at which the user has edited a Python value.
+
+    run is the checkpoint to resume, and loaded is the one that was last loaded into the objects, if any.
+    """
     is_same_run = loaded is not None and loaded.header.key == run.header.key
     as_loaded = loaded.loaded if loaded else {}
     edited = []
@@ -66,7 +70,10 @@ def edited_values(run: Origin, loaded: Origin | None, current: Mapping[Path, Lea
 
 
 def _is_new_value(path: Path, leaf: Leaf, outdated: Sequence[Leaf]) -> bool:
-    """Reports whether a plain value is none of the earlier ones. An optimizer's counts belong with its tensors."""
+    """Reports whether a plain value differs from all of the outdated ones, and so must be an edit.
+
+    An optimizer's counts never count as edited, because they must match the checkpoint's tensors.
+    """
     if not is_plain_value(leaf) and kind_of(leaf) not in ("list", "dict"):
         return False
     if ".grad" in path or any(label.startswith(".state[") for label in path):
@@ -135,7 +142,7 @@ def own_schedules(header: Header, finder: Finder) -> set[Path]:
 
 
 def warn_of_frozen(header: Header, finder: Finder) -> None:
-    """Names the tensors that the run has only read, and that are others now."""
+    """Warns of the tensors that the run has only read, and that have other elements now."""
     tensors = {name: finder.find(header.originals[name]) for name in header.frozen}
     present = {name: x for name, x in tensors.items() if isinstance(x, torch.Tensor)}
     others = [name for name, x in present.items() if checksum(x) != header.frozen[name]]

@@ -18,7 +18,7 @@ _PARTS_OF_LOADER = ("sampler", "batch_sampler", "dataset")
 
 
 class Generators:
-    """The global generators, and those of the user's objects and loaders. Their states are texts."""
+    """The global generators, and those of the user's objects and loaders. Their states are encoded as strings."""
 
     def __init__(self, objects: Snapshot, loaders: Mapping[str, Any]) -> None:
         found: dict[str, Any] = {TORCH: torch.default_generator, "random": random, "numpy": np.random}

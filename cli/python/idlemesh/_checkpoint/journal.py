@@ -15,7 +15,7 @@ from .._capture.objects import HOOK_TABLES, WEAK_REFERENCE, Path, name_of
 from .._capture.side_effects import is_object
 from .._capture.snapshot import Leaf, Snapshot
 
-JOURNAL = "(journal)"  # the variable's name
+JOURNAL = "(journal)"  # The journal is a variable with this name.
 JOURNAL_LABEL = "idlemesh.journal"
 FORMAT = 2
 GZIP = 16 + zlib.MAX_WBITS
@@ -44,11 +44,14 @@ class Journal:
         self._first_paths = {id(x): path for path, x in self._first_objects.items()}
         self._moved: dict[str, Path] = {}
         self.objects: dict[str, Any] = {}
-        """The objects that have replaced others or were replaced, by their object_key."""
+        """The objects that the run has swapped in or out, by their object_key. JSON cannot hold the objects themselves.
+        """
         # An optimizer gives all its parameters the same count, so an entry lists groups of paths with one leaf each.
         self._groups: dict[tuple[Path, ...], int] = {}
-        self._entry: list[tuple[int, Leaf]] = []  # of the latest sample, or of the time before the first
-        self._latest: dict[int, Leaf] = {}  # of each group, in the order of their last changes
+        # These are the changes of the latest sample, or of the time before the first.
+        self._entry: list[tuple[int, Leaf]] = []
+        # This has the latest leaf of each group, in the order of their last changes.
+        self._latest: dict[int, Leaf] = {}
         self._begin()
 
     def _begin(self) -> None:
@@ -84,7 +87,8 @@ class Journal:
             self._latest[group] = leaf
 
     def _group_of(self, paths: tuple[Path, ...], leaf: Leaf) -> int | None:
-        """Returns the number of the group of those paths that come back, if any does."""
+        """Returns the number of the group for some paths, without those that are not journaled. It is None if none is.
+        """
         group = None if leaf is True else self._groups.get(paths)
         if group is not None:
             return group
@@ -92,7 +96,7 @@ class Journal:
         return self._groups.setdefault(paths, len(self._groups)) if paths else None
 
     def note_objects(self, changes: Mapping[Path, Leaf], after: Snapshot) -> None:
-        """Keeps the objects among some changes, and notes where they were before the run."""
+        """Remembers the objects that some changes swap in or out, and where they were before the run."""
         paths = [path for path, leaf in changes.items() if is_object(leaf) or is_object(self._initial.get(path))]
         objects = _objects_of(after) if paths else {}
         for path in paths:
@@ -115,9 +119,10 @@ class Journal:
         return {**self._initial, **{path: leaf for group, leaf in self._latest.items() for path in groups[group]}}
 
     def _comes_back(self, path: Path, leaf: Leaf) -> bool:
-        """Leaves out what is behind a weak reference, and the hooks that a step installs, which JSON cannot hold.
+        """Reports whether a change is journaled, so that loading a checkpoint repeats it.
 
-        Libraries note such hooks in a new private flag, which must not come back without them.
+        What is behind a weak reference is left out, and so are the hooks that a step installs, which JSON cannot hold.
+        Libraries note such hooks in a new private flag, which must not be loaded without them.
         """
         is_new_flag = leaf is True and path[-1].startswith("._") and path not in self._initial
         return not is_new_flag and _TRANSIENT.isdisjoint(path)

@@ -21,9 +21,10 @@ class Keeping:
     def __init__(self, keep: Any, epochs: int) -> None:
         self._keeps_all = False
         self._epochs: set[int] = set()
-        self._best: dict[str, tuple[str, bool]] = {}  # a metric, and whether its highest value is the best
+        # Each value has a metric's name, and whether its highest value is the best.
+        self._best: dict[str, tuple[str, bool]] = {}
         self.points: list[Point] = []
-        """The points so far, which count samples from the start of the run."""
+        """The points at which to keep a checkpoint so far. They count samples from the start of the run."""
         is_several = isinstance(keep, Iterable) and not isinstance(keep, str)
         for item in keep if is_several else [keep]:
             self._add(item, epochs)

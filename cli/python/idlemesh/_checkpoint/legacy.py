@@ -16,7 +16,7 @@ from .download import Outputs
 from .journal import JOURNAL_LABEL
 from .load import NEEDS_MODEL
 
-SCHEDULER_STEPS = "scheduler-steps"  # the label that says how far the run has advanced its scheduler
+SCHEDULER_STEPS = "scheduler-steps"  # This label says how far the run has advanced its scheduler.
 _VALIDATION, _UPDATE = 0, 1  # Each sample's output has its loss, and then its kind.
 _STATE_SUFFIX = " (optimizer)"
 
@@ -32,7 +32,8 @@ def load_run(status: JobStatus, model: Any, optimizer: Any, scheduler: Any) -> d
     outputs = Outputs(status, STATE_DIRECTORY + "/", is_whole=True, others=("loss/",))
     if outputs and model is None:
         raise InvalidInput(NEEDS_MODEL)
-    variables = {name: value.clone() for name, value in outputs.items()}  # The optimizer keeps them.
+    # The optimizer keeps these tensors, so they must not stay mapped from the files.
+    variables = {name: value.clone() for name, value in outputs.items()}
     scheduler_steps = int((status.get("labels") or {}).get(SCHEDULER_STEPS, 0))
     if scheduler is not None and not scheduler_steps:
         raise InvalidInput("the run has no record of a scheduler; pick it up without one")

@@ -58,7 +58,11 @@ def _is_finite(tensor: torch.Tensor) -> bool:
 
 
 def _copy(elements: torch.Tensor, device: torch.device, dtype: torch.dtype) -> torch.Tensor:
-    """Copies a variable. A stand-in is one expanded zero, and NumPy's zeros take no memory until they are written."""
+    """Copies a variable's elements to a device.
+
+    When a run is resumed, a large variable may stay on the mesh, and one expanded zero stands in for it. The copy of
+    that gets NumPy's zeros, which take no memory until they are written.
+    """
     is_stand_in = elements.numel() > 1 and elements.untyped_storage().nbytes() == elements.element_size()
     if not is_stand_in or device.type != "cpu" or any(elements.untyped_storage().tolist()):
         return elements.to(device, dtype, copy=True)
@@ -160,7 +164,7 @@ class Loader:
         leave_evaluation([module for module in modules if isinstance(module, torch.nn.Module)])
 
     def _build(self, path: Path, node: _Node, old: Any) -> Any:
-        """Returns the new value at a path. It changes a mutable container in place."""
+        """Returns the new value at a path, given the old one. A mutable container is changed in place."""
         leaf = node.leaf
         if leaf is not _UNCHANGED and not isinstance(leaf, tuple):
             return type(old)(leaf) if isinstance(old, np.generic) and leaf is not None else leaf
@@ -181,7 +185,11 @@ class Loader:
         return value
 
     def _object(self, path: Path, node: _Node, old: Any) -> Any:
-        """Finds an object of the leaf's kind. A journal can create none but PyTorch's own."""
+        """Returns the object that a leaf describes, with its members loaded.
+
+        A journal holds no code, so the object must exist in this process, or be one of PyTorch's own layers or
+        functions.
+        """
         leaf, key = node.leaf, object_key(path, node.leaf)
         if len(leaf) == 2:  # Format 1 names no kind.
             return self._container(path, node, old)
@@ -195,6 +203,7 @@ class Loader:
         return self._container(path, node, found) if leaf[0] == "object" else found
 
     def _tensor(self, leaf: Leaf, old: Any) -> Any:
+        """Returns the tensor that a leaf describes, or the Python number if the variable stands for one."""
         kind, *details = leaf
         device = old.device if isinstance(old, torch.Tensor) else None
         if kind == "value":
@@ -214,6 +223,7 @@ class Loader:
         return self.tensors[source]
 
     def _container(self, path: Path, node: _Node, old: Any) -> Any:
+        """Loads the members of a list, a tuple, a dict or an object, and returns the container."""
         content: Any
         kind, content = ("object", ()) if node.leaf is _UNCHANGED else node.leaf[:2]
         current = members(old)
@@ -239,7 +249,8 @@ class Loader:
         for label in filter(present.__contains__, labels):
             inner = (*path, label)
             wanted[label] = self._build(inner, present[label], wanted[label])
-            if label not in current and name_of(inner) in self._lost[-1:]:  # None must not stand in for it.
+            # A new member that cannot be loaded stays absent, and does not become None.
+            if label not in current and name_of(inner) in self._lost[-1:]:
                 del wanted[label]
         if isinstance(old, tuple):
             named: Any = type(old)
@@ -251,7 +262,10 @@ class Loader:
 
 
 def _new_object(leaf: Leaf, old: Any) -> Any:
-    """Returns one of PyTorch's functions or layers. The journal lacks the settings that it shares with the old one."""
+    """Creates the function or the layer of PyTorch that a leaf names, or returns None.
+
+    The journal has only the settings that differ from those of the old layer, so the others are copied from that.
+    """
     new = from_stock(leaf[2])
     if isinstance(new, torch.nn.Module):
         shared = {

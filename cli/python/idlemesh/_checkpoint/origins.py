@@ -16,11 +16,11 @@ from .._capture.objects import Path
 from .._capture.snapshot import Leaf
 from .checkpoint import Checkpoint, Header
 
-_MAX_OUTDATED = 4  # values for each path, of which the first is that of new objects
+_MAX_OUTDATED = 4  # Each path keeps this many outdated values, of which the first is that of freshly built objects.
 
 
 class Source(NamedTuple):
-    """A variable, or one of its rows."""
+    """Names a checkpoint's variable, or one row of a stacked variable."""
 
     name: str
     row: int | None = None
@@ -40,9 +40,9 @@ class Origin:
     outdated: dict[Path, list[Leaf]]
     """The values that objects have if the checkpoint was never loaded into them."""
     loaded: dict[Path, Leaf] = field(default_factory=dict)
-    """The values that the objects had when it had been loaded."""
+    """The values that the objects had right after the checkpoint was loaded into them."""
     job: str = ""
-    """The job whose last state the checkpoint is, if it is one."""
+    """The ID of the job if the checkpoint is the run's final state, and otherwise an empty string."""
 
     @staticmethod
     def of(checkpoint: Checkpoint) -> "Origin":
@@ -62,6 +62,8 @@ class Origin:
 
 @dataclass
 class _Record:
+    """What this process knows about one of the user's tensors."""
+
     checksums: dict[str, int] = field(default_factory=dict)
     """The tensor's checksum when a run was submitted or last loaded, by the run's key."""
     submitted: set[str] = field(default_factory=set)
@@ -131,7 +133,7 @@ def has_exact(tensor: torch.Tensor) -> bool:
 
 
 def exact_elements(tensor: torch.Tensor) -> torch.Tensor:
-    """Returns a tensor's elements. Those that are still as they were loaded get their low bits back."""
+    """Returns a tensor's elements. Those of a 16-bit tensor that are still as loaded get their float32 values back."""
     own, exact = tensor.detach(), _record_of(tensor).exact
     if exact is None or not has_exact(tensor):
         return own

@@ -76,13 +76,13 @@ class _Pipe:
 
 
 class _Connection:
-    """Has many calls in flight on one pipe. Its thread gives each reply to the oldest call that has none."""
+    """Keeps many calls in flight on one pipe. Its thread gives each reply to the oldest call that has none."""
 
     def __init__(self, job: str) -> None:
         self.pipe = _Pipe(job)
         self.greeting: Future[dict[str, Any]] = Future()
-        self._changed = threading.Condition()  # It guards the following fields.
-        self._pending: deque[tuple[Future[bytes], int]] = deque()  # with the size of each request
+        self._changed = threading.Condition()  # This lock guards the following fields.
+        self._pending: deque[tuple[Future[bytes], int]] = deque()  # Each reply is paired with the size of its request.
         self._pending_bytes = 0
         self._failure: BaseException | None = None
         self.reader = threading.Thread(target=self._read, name=f"replies of {job}", daemon=True)
@@ -145,7 +145,7 @@ class Caller:
 
     def __init__(self, job: str) -> None:
         self._job = job
-        self._reason: str | None = None  # for which the service was last seen waiting
+        self._reason: str | None = None  # This is the reason for which the service was last seen waiting.
         self._turn = threading.Lock()
         self._connection: _Connection | None = None
         self._has_warned = False

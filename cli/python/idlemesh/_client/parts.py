@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from .jobs import Job, JobStatus, jobs
 
-RUN_LABEL = "idlemesh.run"  # holds the run's ID in every part but the first
+RUN_LABEL = "idlemesh.run"  # This label holds the run's ID in every part but the first.
 PART_LABEL = "idlemesh.part"
-RESUMES_LABEL = "idlemesh.resumes"  # holds the ID of the job from whose checkpoint a run has started
+RESUMES_LABEL = "idlemesh.resumes"  # This label holds the ID of the job from whose checkpoint a run has started.
 
 
 class Part(NamedTuple):
@@ -24,7 +24,7 @@ class Part(NamedTuple):
     samples: int
     """The number of the run's samples up to the end of this part."""
     schedule: str
-    """Empty. Earlier releases have a digest here, whose work the journal now does."""
+    """An empty string. The field keeps its position because the labels of earlier releases have a digest here."""
     seed: int
     spent_ucr: int
     """The price of the earlier parts."""

@@ -36,29 +36,30 @@ from .replay import NO_SLOTS, graph_inputs, lower
 from .shrinking import HALVES, call_in_float32, matmul_flop, plain_descent, shrunk
 
 _OPT_OUT = "compare=False (or --no-compare for a script)"
-_SECONDS = 10  # that the function may take in eager PyTorch
-_SHRUNK_FACTOR = 6  # of that time on a smaller batch, where reading a large model's weights takes most of it
+_SECONDS = 10  # The function may take this many seconds in eager PyTorch.
+# A smaller batch may take this many times as long, because reading a large model's weights takes most of the time.
+_SHRUNK_FACTOR = 6
 _MAX_FLOP = _SECONDS * 50e9  # Two cores would not finish more in that time.
-_MAX_BYTES = 16 << 30  # of all tensors that it allocates; fewer than half of them exist at the same time
-_COPIES = 4  # of each tensor that it changes, which last for the whole comparison
-_TOLERANCE = 0.01  # of the size of a result, or of the change of a variable
-_HALF_TOLERANCE = 0.1  # the same if a tensor has 16 bits
-_FLOOR = 1e-5  # of the largest result, below which a difference is noise
+_MAX_BYTES = 16 << 30  # The function may allocate this much in all. Less than half of that exists at the same time.
+_COPIES = 4  # The comparison holds this many copies of each tensor that the function changes.
+_TOLERANCE = 0.01  # An error may be this fraction of a result's norm, or of the norm of a variable's change.
+_HALF_TOLERANCE = 0.1  # This tolerance applies instead if any tensor has 16 bits.
+_FLOOR = 1e-5  # A difference below this fraction of the largest result is noise.
 _LEAST_FLOAT32_NORM = 1e-15  # The squares of smaller elements underflow.
 _PERTURBATION = 1e-5
 _PERTURBATIONS = 3
-_WEIGHT_GRADIENT = 2  # the position among the results of LinearCrossEntropy
+_WEIGHT_GRADIENT = 2  # This is the position of the weight's gradient among LinearCrossEntropy's results.
 _TAKE_ANY_STRIDES = {aten.t, aten.transpose, aten.permute, aten.mm, aten.addmm}
 
 Outcome = dict[str, torch.Tensor]
 
 
 class _Skipped(BaseException):
-    """Ends a comparison for a reason. It is no Exception, so that the user's code does not catch it."""
+    """Ends a comparison without a verdict. It is no Exception, so that the user's code does not catch it."""
 
 
 class TooLarge(_Skipped):
-    """Ends a comparison that a smaller batch may allow."""
+    """Ends a comparison that needs too much time or memory. One on a smaller batch may still be possible."""
 
 
 class _MidRunState(State):
@@ -138,7 +139,8 @@ class Comparison:
     def _compare_smaller(self, reason: str) -> None:
         self.before.restore()
         self.random.restore()
-        state = _MidRunState(self.state.roots)  # The run's own state must not learn of these recordings.
+        # A separate State keeps these recordings from adding variables to the run's own.
+        state = _MidRunState(self.state.roots)
         optimizers = [x for _, x in self.before.objects.values() if is_optimizer(x)]
         with state.borrowed(), plain_descent(optimizers):
             smaller = self._shrunk(state, bool(optimizers))
@@ -176,7 +178,10 @@ class Comparison:
         return replace(self, state=state, batch=batch, recording=recording, is_shrunk=True)
 
     def _reference(self) -> Outcome:
-        """Returns the outcome in eager PyTorch. Its failure on values that the user never gave is not the user's."""
+        """Returns the results and the new variables from eager PyTorch.
+
+        A failure on a shrunk batch or on made-up tensors is not the user's fault, and only skips the comparison.
+        """
         if not self.is_shrunk and not self._stand_ins:
             return self._eager()
         given = "a batch that is small enough" if self.is_shrunk else "stand-ins for the tensors of earlier steps"
@@ -207,7 +212,8 @@ class Comparison:
 
     @functools.cached_property
     def _stand_ins(self) -> dict[int, torch.Tensor]:
-        """Plausible elements for those of them that only the mesh has, by the ID of their placeholder."""
+        """Made-up elements for the variables in _made_earlier that only the mesh has, by the ID of their placeholder.
+        """
         generator = torch.Generator().manual_seed(0)
         return {id(x): _stand_in(x, generator) for x in self._made_earlier.values() if type(x) is Placeholder}
 
@@ -223,7 +229,7 @@ class Comparison:
         return torch.zeros(()) if initial is None else initial
 
     def _eager(self) -> Outcome:
-        """Runs the function on the user's own tensors, and then sets them back."""
+        """Runs the function on the user's own tensors, and then restores those."""
         self.before.restore()
         self.random.restore()
         variables = [self.state.variables[name] for name in self.recording.assigned]
@@ -269,6 +275,8 @@ class Comparison:
 
     @contextmanager
     def _perturbed(self, seed: int, size: float) -> Iterator[None]:
+        """Multiplies the parameters and the batch by random noise of a relative size, for the duration of the context.
+        """
         # A new adapter has no effect on the activations, so the frozen vectors, such as those of norms, move too.
         found = (x for _, x, _ in self.before.tensors if type(x) is torch.nn.Parameter and not x.is_inference())
         parameters = [x for x in found if x.requires_grad or x.dim() == 1]
@@ -349,7 +357,7 @@ def _stand_in(placeholder: torch.Tensor, generator: torch.Generator) -> torch.Te
 
 @contextmanager
 def _undone(tensors: Sequence[torch.Tensor]) -> Iterator[None]:
-    """Gives tensors their storage and their elements back."""
+    """Restores the storage and the elements of some tensors when the context ends."""
     real = {id(x): x for x in tensors if type(x) in (torch.Tensor, torch.nn.Parameter) and not x.is_inference()}
     saved = [(x, x.data, x.detach().clone()) for x in real.values()]
     try:
@@ -392,7 +400,7 @@ class GraphInterpreter(Interpreter):
             return list(self.run(*(x.detach().contiguous() for x in inputs)))
 
     def run_node(self, node: Node) -> Any:
-        """Leaves out the gradient of a frozen output layer, which is as large as the layer."""
+        """Runs a node. It skips the gradient of a frozen output layer, which would be as large as the layer."""
         if node.target is not LINEAR_CROSS_ENTROPY:
             return super().run_node(node)
         args, _ = self.fetch_args_kwargs_from_env(node)

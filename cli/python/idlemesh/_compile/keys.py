@@ -27,7 +27,7 @@ def _package() -> str:
 
 
 def _key(recording: Recording, ignored_scalars: Collection[int], *others: Any) -> str | None:
-    """Returns None if the recording has a custom operator, whose definition no key covers."""
+    """Returns a cache key, or None if the recording has a custom operator, whose definition no key covers."""
     names = {op: str(op) for op in {call.op for call in recording.calls}}
     if any(op.namespace not in _OWN_NAMESPACES for op in names):
         return None
@@ -39,16 +39,17 @@ def _key(recording: Recording, ignored_scalars: Collection[int], *others: Any) -
 
 
 def graph_key(recording: Recording, slots: Slots, stacks_results: bool) -> str | None:
-    """Covers everything that lowering reads. That includes no weight, and no number that is an input."""
+    """Returns the cache key of a lowered graph. It covers no weight, and no number that is an input of the graph."""
     return _key(recording, dict(slots.scalars), "graph", slots, stacks_results)
 
 
 def verdict_key(
     recording: Recording, optimizers_scalars: Collection[int], objects: Snapshot, weights: Iterable[Any]
 ) -> str | None:
-    """Covers the recording, the checksums of the weights, and the code and the settings that eager PyTorch runs.
+    """Returns the cache key of a comparison that has passed.
 
-    It leaves out the batch's elements and the hyperparameters, for which the verdict stands in later steps anyway.
+    It covers the recording, the checksums of the weights, and the code and the settings that eager PyTorch runs. It
+    leaves out the batch's elements and the hyperparameters, since those differ between the steps of one run anyway.
     """
     modules = dict(objects.instances(torch.nn.Module))
     settings = [leaf for path, leaf in objects.leaves.items() if type(leaf) is not tuple and path[:-1] in modules]

@@ -26,13 +26,13 @@ from .weight_files import TYPE_NAMES, WeightFiles
 # The first axis of this input selects a variant, and the second a row of that variant's sizes. The input has no
 # elements, so the choice is made once for each shape.
 VARIANT = "variant"
-ROW = "row of sizes"  # the value with the length of the second axis
-HYPERPARAMETERS = "hyperparameters"  # the input with the rows of the fused optimizers
-HOST_VALUES = "host values"  # the input with the scalars and the constants that differ between steps
+ROW = "row of sizes"  # The value with this name is the length of that second axis.
+HYPERPARAMETERS = "hyperparameters"  # This input has the hyperparameters of the fused optimizers.
+HOST_VALUES = "host values"  # This input has the scalars and the constants that differ between steps.
 MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
-NUMBER = "number of the variant"  # the value that a program's selector computes
-_SMALL = 1 << 12  # elements, from which on the runner keeps a constant on the device
-_BLOCKS = "blocks of "  # starts the name of a weight's bytes in Q8_0
+NUMBER = "number of the variant"  # A program's selector computes the value with this name.
+_SMALL = 1 << 12  # The runner keeps a constant of at least this many elements on the device.
+_BLOCKS = "blocks of "  # This prefix starts the name of a weight's bytes in Q8_0.
 _TOO_MANY = f"the job needs more than {MAX_VARIANTS} different graphs"
 
 
@@ -43,7 +43,7 @@ def value_name(variable: str) -> str:
 
 @dataclass
 class Program:
-    """A model file in the making. All its variants return equally many results."""
+    """A model file that is being built. All its variants return equally many results."""
 
     directory: Path | None
     """Where the model is saved. A program without one only encodes graphs, and holds their constants."""
@@ -60,7 +60,7 @@ class Program:
     """The user's files, to which the model may refer. Without them, the directory gets all weights."""
     _read: set[str] = field(default_factory=set)
     _written: set[str] = field(default_factory=set)
-    _nodes: list[onnx.Node] = field(default_factory=list)  # that precede the variants
+    _nodes: list[onnx.Node] = field(default_factory=list)  # These nodes precede the variants.
     _declared: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
@@ -77,7 +77,10 @@ class Program:
     def encode(
         self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots, batch: Sequence[str] | None = None
     ) -> Encoded:
-        """Encodes the graph of a recording so that it can be the next variant. The batch's tensors may have names."""
+        """Encodes the graph of a recording so that it can be the next variant.
+
+        If batch is given, it has the names of the values that the graph reads as the batch's tensors.
+        """
         prefix, rows = self.prefix, []
         names, live = [], live_nodes(graph.graph)
         for x, node in zip(graph_inputs(recording, slots), graph.graph.find_nodes(op="placeholder")):
@@ -103,7 +106,7 @@ class Program:
     def declare(
         self, name: str, saved_as: str, initial: Array | torch.Tensor | onnx.StoredTensor | Sequence[int]
     ) -> None:
-        """Makes a value change from sample to sample. It starts from elements, a file or zeros of a shape."""
+        """Declares a variable. Its first value is given by its elements, by a file, or by a shape for zeros."""
         self._declared.add(name)
         start = "initial " + name
         if isinstance(initial, np.ndarray):
@@ -118,10 +121,10 @@ class Program:
         self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as))
 
     def pin_small_parameters(self) -> None:
-        """Makes the small frozen parameters variables that are not saved, once all others are declared.
+        """Declares the small frozen parameters as variables that are not saved. Call it after declaring all others.
 
-        The runner computes with a small constant itself, and rounds otherwise than a kernel. A step's bits would then
-        depend on whether a later step of the same job trains the parameter.
+        The runner computes with a small constant on its CPU, which rounds differently from a kernel. Without this, a
+        step's bits would depend on whether a later step of the same job trains the parameter.
         """
         for name in sorted(self._read - self._declared):
             tensor = next(iter(self.variables[name].originals or ()), None)

@@ -17,7 +17,7 @@ from .keys import graph_key
 from .narrowing import warn_of_float64
 
 NO_SLOTS = Slots((), (), 0)
-WHOLE = "(tensor) "  # starts the name of a result that is no metric
+WHOLE = "(tensor) "  # This prefix marks a result that is returned as a whole tensor, and not as a metric.
 _REFUSED_CALL = "_refused_call"
 
 
@@ -33,10 +33,11 @@ def graph_inputs(recording: Recording, slots: Slots) -> list[Input]:
 
 
 def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
-    """Returns a graph that changes no input. It returns the results, followed by the new values of the variables.
+    """Returns a recording as a graph that changes no input, from the cache if possible.
 
-    With stacks_results, the metrics become one float32 vector. An empty vector follows, and then the whole results,
-    which must be the last in the recording.
+    The graph returns the recording's results, followed by the new values of the variables. With stacks_results, the
+    metrics among the results become one float32 vector. An empty vector follows that, and then the results whose names
+    start with WHOLE, which must be the last in the recording.
     """
     warn_of_float64(recording)
     key = graph_key(recording, slots, stacks_results)
@@ -71,14 +72,17 @@ def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool) -> tor
 
 
 class _Replay:
+    """Makes a recording's calls again on the tensors of a lowering, with the varying numbers taken from host_values."""
+
     def __init__(self, recording: Recording, slots: Slots, host_values: torch.Tensor) -> None:
         self._recording, self._host_values = recording, host_values
         self._scalar_slots, self._constant_slots = dict(slots.scalars), dict(slots.constants)
-        self._selected: dict[int, torch.Tensor] = {}  # the elements of host_values that are in use
+        # This has the elements of host_values that are in use, by their slot.
+        self._selected: dict[int, torch.Tensor] = {}
         self._values: dict[int, Any] = {}
 
     def run(self, inputs: Sequence[Input], tensors: Sequence[torch.Tensor]) -> dict[int, Any]:
-        """Returns every tensor by its number."""
+        """Makes all calls, and returns every tensor by its number."""
         recording, values = self._recording, self._values
         values.update((x.number, tensor) for x, tensor in zip(inputs, tensors, strict=True))
         for x in recording.inputs:
@@ -137,7 +141,8 @@ class _Replay:
         return self._store(call, formula(*args, **kwargs))
 
     def _store(self, call: Call, value: torch.Tensor) -> torch.Tensor:
-        """Makes a value the result of a call, which may be one in place."""
+        """Returns a value as the result of a call: copied into the operand if the call is in place, or else laid out.
+        """
         if schema_of(call.op).written:
             target: torch.Tensor = self._values[call.args[0][1]]  # type: ignore[index]
             return target.copy_(value)

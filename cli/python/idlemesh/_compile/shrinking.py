@@ -21,10 +21,10 @@ HALVES = (torch.bfloat16, torch.float16)
 _ROWS = 2  # Batch norm needs more than one.
 _LENGTH = 32
 _LEARNING_RATE = 0.1  # The change of a weight must stand out from its rounding.
-_MAX_WIDENED = 1 << 21  # elements of a weight at a time
+_MAX_WIDENED = 1 << 21  # At most this many elements of a weight are converted to float32 at a time.
 _MATMULS = (aten.mm, aten.addmm, aten.bmm, aten.baddbmm, aten.convolution, aten.convolution_backward)
 
-_Axis = tuple[int, int]  # the positions of a tensor in its batch, and of the axis in that tensor
+_Axis = tuple[int, int]  # An axis is given by its tensor's position in the batch, and its own position in that tensor.
 
 
 def matmul_flop(recording: Recording) -> int:
@@ -78,7 +78,7 @@ def plain_descent(optimizers: Iterable[torch.optim.Optimizer]) -> Iterator[None]
     with ExitStack() as undo:
         for optimizer in optimizers:
             attributes = vars(optimizer)
-            # A scheduler warns unless it finds its own mark on the method, and the flag.
+            # A scheduler warns unless the method has the attributes of its own wrapper, and _opt_called is set.
             step = functools.update_wrapper(functools.partial(_descend, optimizer), optimizer.step)
             for name, value in {"step": step, "_opt_called": True}.items():
                 if name in attributes:

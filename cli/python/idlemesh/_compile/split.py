@@ -22,7 +22,8 @@ from .._capture.recording import SCALAR, TENSOR, Backward, Call, Input, Recordin
 from .._capture.state import State, Variable
 from .._ops.aten import aten
 
-_SUM = " (sum of gradients)"  # follows a parameter's name in that of the variable which the ranks exchange
+# The variable in which the ranks add up a parameter's gradient has the parameter's name with this suffix.
+_SUM = " (sum of gradients)"
 
 
 def refuse_division(reason: str, where: str = "") -> NoReturn:
@@ -44,7 +45,7 @@ def noting_backward(state: State, recorder: Recorder) -> Iterator[None]:
 
 
 class _Part(NamedTuple):
-    """A slice of the result of _with_means."""
+    """Selects calls, results and assigned variables from a recording that _with_means has returned."""
 
     calls: tuple[int, ...]
     results: tuple[str, ...]
@@ -100,9 +101,10 @@ def _last_backward(recording: Recording) -> Backward:
 
 
 def _with_means(recording: Recording) -> Recording:
-    """Returns a recording that starts with one division for each sum, and uses those means after the backward pass.
+    """Returns a recording that has both the ranks' part and the update.
 
-    It also assigns its own gradients to the sums.
+    It starts with calls that divide each sum of gradients by the number of batches, and the calls after the backward
+    pass read those means in place of the gradients. The gradients themselves are assigned to the sums.
     """
     backward = _last_backward(recording)
     new = replace(recording, inputs=list(recording.inputs), calls=[], layouts=list(recording.layouts))
@@ -131,8 +133,8 @@ class _Source(Flag):
     """What a tensor depends on, besides the state that all ranks share."""
 
     NONE = 0
-    BATCH = auto()  # or a rank's own random numbers
-    BUFFER = auto()  # that a batch has changed
+    BATCH = auto()  # It depends on a rank's batch, or on a rank's own random numbers.
+    BUFFER = auto()  # It depends on a module's buffer that a batch has changed.
     MEAN = auto()
     RANK = BATCH | BUFFER
 
@@ -148,7 +150,10 @@ def split_step(recording: Recording, state: State, optimizer_calls: Collection[i
 
 
 def _check_backwards(recording: Recording, optimizer_calls: Collection[int]) -> None:
-    """Refuses a step that needs more than one exchange. Passes that only add to the gradients can share one."""
+    """Refuses a step for which the ranks would have to exchange gradients more than once.
+
+    Several backward passes can share one exchange if they only add to the gradients.
+    """
     for backward in recording.backwards:
         if any(index < backward.end for index in optimizer_calls):
             refuse_division("a backward pass follows an optimizer's step", describe(backward.location))
@@ -169,8 +174,10 @@ class _Splitter:
         self._flow = Dataflow(self._whole)
         self._backward = _last_backward(recording)
         self._shift = len(self._backward.gradients)
-        self._sources: dict[int, _Source] = defaultdict(lambda: _Source.NONE)  # by base
-        self._causes: dict[int, Location] = {}  # by base: the call that has brought its sources together
+        # This says what each base tensor depends on.
+        self._sources: dict[int, _Source] = defaultdict(lambda: _Source.NONE)
+        # For each base, this is the source line that has brought its sources together.
+        self._causes: dict[int, Location] = {}
         self._propagate()
 
     def _propagate(self) -> None:

@@ -1,7 +1,7 @@
 """Orders a training step's graph, so that it changes the state only after it has checked that the change is finite.
 
-Fused optimizers overwrite their variables, which saves a copy of the whole state. Only those whose results no other
-update needs do so, because the check must see every gradient before the first change.
+Fused optimizers overwrite their variables, which saves a copy of the whole state. The check must see every gradient
+before the first change, so an update works on a copy if a later gradient depends on its result.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,11 +14,11 @@ from .._ops.aten import aten, define
 
 _DETACH, _REQUIRE_FINITE = define("Detach"), define("RequireFinite")
 
-# The runner recomputes activations to keep a step's tensors within these bytes. That leaves a card of 24 GB room for
-# the operators' scratch memory and for the gaps between tensors.
+# The runner recomputes activations to keep a step's tensors within these bytes. That leaves a GPU of 24 GB room for the
+# operators' scratch memory and for the gaps between tensors.
 _MEMORY_BUDGET = 18 << 30
 
-_PARAMETER, _GRADIENT, _STATE, _IN_PLACE = 0, 1, 3, 4  # the positions of an update's arguments
+_PARAMETER, _GRADIENT, _STATE, _IN_PLACE = 0, 1, 3, 4  # These are the positions of an update's arguments.
 
 
 def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -> None:
@@ -70,7 +70,7 @@ def order_unchecked(graph: Graph) -> None:
 
 
 def _skip_copies(graph: Graph) -> None:
-    """A recording copies an update's results into the old tensors, which the runner need not do."""
+    """Removes the copies of an update's results into the old tensors, which the runner does not need."""
     for node in list(graph.nodes):
         source = node.args[1] if node.target is aten.copy.default else None
         if isinstance(source, Node) and _update_of(source):
@@ -78,7 +78,10 @@ def _skip_copies(graph: Graph) -> None:
 
 
 def _move_updates_last(graph: Graph, results: Sequence[Node]) -> tuple[list[Node], set[Node]]:
-    """Returns the updates in place, and all live nodes that are computed from them."""
+    """Moves the updates in place, and all that is computed from them, to the end of the graph.
+
+    It returns those updates, and the set of all nodes that it has moved.
+    """
     live = _ancestors(results)
     updates = _choose_in_place([node for node in graph.nodes if node in live and node.target in (SGD_STEP, ADAMW_STEP)])
     late = _descendants(graph, updates) & live
@@ -112,7 +115,10 @@ def _choose_in_place(updates: Sequence[Node]) -> list[Node]:
 
 
 def _detach_old_values(graph: Graph, updates: Sequence[Node], late: Sequence[Node]) -> None:
-    """Protects the values from before the updates that are read after them, since they may be views of a variable."""
+    """Detaches each value that is computed before the updates and read after them.
+
+    Such a value may be a view of a variable, which an update in place would overwrite.
+    """
     overwritten = {update.args[i] for update in updates for i in (_PARAMETER, _STATE)}
     known, detached = set(late), {}
     for node in late:

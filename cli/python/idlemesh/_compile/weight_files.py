@@ -29,8 +29,8 @@ TYPE_NAMES = {dtype: name for name, dtype in _DTYPES.items()}
 _MIN_BYTES = 1 << 16  # A gateway fetches nothing smaller.
 _MAX_JOINED_BYTES = 16 << 20
 _SAMPLE_ELEMENTS = 32
-_MAX_COMPARISONS = 8  # of one tensor with entries that have its samples
-_CHUNK_ELEMENTS = 1 << 17  # that are compared at a time, so that they stay in the cache
+_MAX_COMPARISONS = 8  # A tensor is compared in full with at most this many entries that have its sampled elements.
+_CHUNK_ELEMENTS = 1 << 17  # This many elements are compared at a time, so that they stay in the CPU's cache.
 
 
 class _Place(NamedTuple):
@@ -42,14 +42,15 @@ class WeightFiles:
     """The files that a model's weights may come from, and the excerpts of them that it uses."""
 
     def __init__(self, modules: Callable[[], Iterable[torch.nn.Module]]) -> None:
-        """The function returns the model's modules. It is first called when a large weight is looked for."""
+        """The function modules returns the model's modules. It is first called when a large weight is looked for."""
         self._modules = modules
         self._is_listed = False
-        self._files: dict[str, SourceFile] = {}  # by their real paths
-        self._by_count: dict[int, list[_Place]] = defaultdict(list)  # of elements
+        self._files: dict[str, SourceFile] = {}  # The keys are real paths.
+        self._by_count: dict[int, list[_Place]] = defaultdict(list)  # The keys are numbers of elements.
         self._by_samples: dict[tuple[int, torch.dtype], dict[bytes, list[_Place]]] = {}
         self._locations = 0
-        self._joinable: Reference | None = None  # the last reference, if it is small
+        # This is the last reference if it is small, so that the next may join it.
+        self._joinable: Reference | None = None
 
     @staticmethod
     def of(state: State) -> "WeightFiles":
@@ -79,7 +80,10 @@ class WeightFiles:
             (directory / SOURCES_FILE).write_text(json.dumps(used))
 
     def _add(self, file: SourceFile, excerpt: Excerpt, length: int) -> Reference:
-        """Small neighbours in a file share a location, because each location is transferred on its own."""
+        """Returns a reference to an excerpt of a file.
+
+        Small excerpts that follow each other share a location, because each location is transferred on its own.
+        """
         is_small = length < OWN_FILE_BYTES
         reference = self._join(file, excerpt, length) if is_small else None
         if reference is None:
@@ -134,7 +138,7 @@ class WeightFiles:
         self._by_samples.clear()
 
     def _index(self, count: int, dtype: torch.dtype) -> dict[bytes, list[_Place]]:
-        """Returns the entries with a number of elements, by the samples that they would have in a type."""
+        """Returns the files' tensors that have count elements, indexed by the bytes of a few of those in a type."""
         if (count, dtype) not in self._by_samples:
             index = self._by_samples[count, dtype] = {}
             for place in self._by_count[count]:
@@ -153,7 +157,10 @@ def _bits(flat: torch.Tensor) -> Array:
 
 
 def _read(place: _Place, starts: Iterable[int], count: int, dtype: torch.dtype) -> Iterator[Array]:
-    """Yields the bits in a type of up to count elements from each start. Each array overwrites the one before it."""
+    """Reads up to count elements from each start, and yields their bytes after conversion to a type.
+
+    Each array overwrites the one before it.
+    """
     entry, size = place.entry, ELEMENT_BYTES[place.entry.type]
     stored = torch.empty(count, dtype=_DTYPES[entry.type], device="cpu")
     converted = stored if dtype is stored.dtype else torch.empty_like(stored, dtype=dtype)

@@ -13,11 +13,14 @@ from .signatures import DeviceSignature, Reinterpreted
 
 
 class Owner:
-    """Only tensors refer to an owner, so its end means that the script can no longer reach its buffer."""
+    """A token that all of the script's tensors on one buffer share.
+
+    Nothing else holds a strong reference to it, so once it is freed, the script can no longer reach the buffer.
+    """
 
     __slots__ = ("__weakref__", "epsilon")
     epsilon: float
-    """Exists only if the buffer holds the mean of a layer norm."""
+    """The epsilon of the layer norm whose mean the buffer holds. Other buffers lack this attribute."""
 
 
 class Zeros(Enum):
@@ -52,7 +55,7 @@ class Buffer:
         self.loan: torch.Tensor | None = None
         """A copy of the mirror that the script's NumPy arrays share. The two are kept equal while those live."""
         self.last_known: torch.Tensor | None = None
-        """The elements with which a tensor has moved to the device. A trainer gets them back if the mesh fails."""
+        """The elements that the tensor had when it moved to the device. A trainer gets them back if the mesh fails."""
         self.upload: torch.Tensor | Weight | Zeros | None = None
         """The elements as of the start of the queue, if the device lacks them."""
         self.is_used = True
@@ -63,7 +66,10 @@ class Buffer:
 
 
 Path = tuple[DeviceSignature, int, "Path | None"]
-"""The call that makes a view from its parent, the view's position among that call's results, and the parent's path."""
+"""Says how a view was made from a whole buffer.
+
+It has the signature of the last call, the view's position among that call's results, and the path of its operand.
+"""
 
 
 class Value:
@@ -85,11 +91,12 @@ class Value:
         return self if self.parent is None else self.parent.root()
 
     def of(self, whole: "Value") -> "Value":
-        """Returns this view of another buffer with the same layout."""
+        """Returns the value that is to another buffer, of the same layout, what this value is to its own buffer."""
         return whole if self.parent is None else Value(whole.buffer, self.layout, self.parent.of(whole), self.path)
 
     def within(self, whole: torch.Tensor) -> torch.Tensor:
-        """Returns this view of a host tensor that has the buffer's layout."""
+        """Returns the part of a host tensor that this value is of its buffer. The tensor must have the buffer's layout.
+        """
         shape, stride, offset, dtype = self.layout
         start = (int(whole.storage_offset()) - self.buffer.layout.offset) * whole.element_size() // dtype.itemsize
         return torch.empty(0, dtype=dtype).set_(whole.untyped_storage(), start + offset, shape, stride)
@@ -105,5 +112,5 @@ class Entry:
     """The tensors that the call creates."""
     scalars: list[float]
     seed: int | None
-    """Decides all random numbers of the call."""
+    """The seed of the call's random numbers, or None if it draws none."""
     location: Location

@@ -1,4 +1,4 @@
-"""Sums up what a script has queued, so that a script that runs again can be recognised.
+"""Computes a checksum of what a script has queued, which shows whether a continued script does the same again.
 
 A checksum does not depend on which tensors the garbage collector has freed, since that differs between processes.
 """
@@ -14,7 +14,10 @@ from .buffers import Entry
 
 
 class Checksum(NamedTuple):
-    """Has a part for the calls and one for their data, because the data is added before its calls are sent."""
+    """Two running CRCs, one of the calls and one of their data.
+
+    They are separate because data is added when a call is queued, but the call itself only when it is sent.
+    """
 
     calls: int = 0
     data: int = 0

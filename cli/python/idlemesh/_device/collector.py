@@ -7,22 +7,27 @@ a full one every few steps, which walks the million objects of the libraries for
 import gc
 
 _MIN_ENTRIES = 500  # A shorter queue seldom triggers a collection.
-_OBJECTS_PER_ENTRY = 20  # with a margin
+_OBJECTS_PER_ENTRY = 20  # A queued call creates fewer Python objects than this.
 _QUEUES_PER_FULL_COLLECTION = 64
 
 
 class Collector:
-    """It does nothing if the script has turned the garbage collector off."""
+    """Schedules garbage collection for a session. It does nothing if the script has turned the collector off."""
 
     def __init__(self) -> None:
         self.has_new_model = False
         """Whether a model has moved to the device since the objects were frozen."""
         self._frozen_before = gc.get_freeze_count()
-        self._thresholds: tuple[int, int, int] | None = None  # the script's own, while this object has replaced them
+        # These are the script's own thresholds, for as long as this object has replaced them.
+        self._thresholds: tuple[int, int, int] | None = None
         self._queues = 0
 
     def after_step(self, entries: int) -> None:
-        """Freezes the objects that have outlived a model's first step. The next model lets earlier ones be freed."""
+        """Raises the collector's threshold above what a step with so many queued calls allocates.
+
+        After a new model's first step, it also freezes the live objects, so that collections skip them. It collects
+        once before that, which frees any earlier model.
+        """
         if entries < _MIN_ENTRIES or not gc.isenabled():
             return
         if self.has_new_model:

@@ -1,4 +1,4 @@
-"""Compares the graphs of a script's first step with eager PyTorch, which finds the faults of lowering before they cost.
+"""Compares the graphs of a script's first step with eager PyTorch, to find faults of lowering before the user pays.
 
 Only a graph whose inputs have not reached the device yet is compared, so the comparison never downloads anything.
 """

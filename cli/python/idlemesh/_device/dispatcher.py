@@ -32,7 +32,9 @@ from .statistics import Statistics
 from .tensor import DeviceTensor, wrap
 
 _MAX_ENTRIES = 50_000
-_MAX_ENTRIES_AT_MODEL_CALL = 10_000  # Without no_grad, an evaluation looks like one endless forward pass.
+# Without no_grad, an evaluation looks like one endless forward pass, so a queue of this length is sent at the next call
+# of the model.
+_MAX_ENTRIES_AT_MODEL_CALL = 10_000
 _MAX_LOCATIONS = 200_000
 _VIEW, _QUEUE = Route.VIEW, Route.QUEUE  # Looking up an enum's member in every call would be slow.
 
@@ -49,9 +51,9 @@ class Dispatcher:
             aten.zeros_like.default: self._zeros_like,
             aten.set_.source_Tensor: self._set,
         }
-        """The way to run each operator. The first call of an operator adds it."""
+        """The function that handles each operator. An operator that has none gets one at its first call."""
         self.model_depth = 0
-        """The number of modules that are being called."""
+        """The depth of nested calls of a model on the device. It is zero outside the model."""
         self.is_within_step = False
         """Whether a forward pass has begun since an optimizer's last step."""
         self.has_tensors = False
@@ -65,12 +67,15 @@ class Dispatcher:
         self._plain_keys = torch._C._dispatch_tls_local_include_set(), torch._C._dispatch_tls_local_exclude_set()
         self._ids = itertools.count(1)
         self._signatures = SignatureCache(self._new_signature)
-        self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}  # of host tensors, by their identity
-        self._is_forward_open = False  # whether autograd has recorded calls whose backward pass is still to come
-        self._has_backward = False  # whether a backward pass has ended since the last forward pass began
+        # This has the device's copy of each host tensor that the queue reads, by the host tensor's ID.
+        self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}
+        # This is true while autograd has recorded calls whose backward pass is still to come.
+        self._is_forward_open = False
+        self._has_backward = False  # This is true if a backward pass or a step has ended since the queue was last sent.
 
-        # Walking the stack takes as long as the rest of a call. A sequence of calls therefore gets the source lines
-        # that the same sequence has had before, which _path identifies.
+        # Each queued call keeps its source line for error messages, but walking the stack takes as long as the rest of
+        # the call. _path is a hash of the calls since the queue was last sent, and a call gets the line that was found
+        # when the same hash first occurred.
         self._path = 0
         self._locations: dict[int, Location] = {}
 
@@ -99,11 +104,12 @@ class Dispatcher:
             return tensor._value.within(buffer.loan)
 
     def fetch(self, tensors: Sequence[DeviceTensor]) -> None:
-        """Lets later reads of some tensors share one round trip."""
+        """Downloads some tensors in one round trip, so that reading them afterwards needs no wait."""
         with self.outside_script():
             self._fetch([tensor._value.buffer for tensor in tensors])
 
     def move(self, tensor: torch.Tensor) -> DeviceTensor:
+        """Returns a tensor on the device with a host tensor's elements. It takes over that memory if it is dense."""
         with self.outside_script():
             layout = dense_layout(tensor)
             is_dense = all(a == b or size == 1 for size, a, b in zip(layout.shape, layout.stride, tensor.stride()))
@@ -116,7 +122,10 @@ class Dispatcher:
             return moved
 
     def zeros(self, layout: Layout) -> DeviceTensor:
-        """Returns zeros that need no upload and no place in a graph, so the first step has the usual graph."""
+        """Returns zeros that the device creates outside any graph.
+
+        An optimizer's state starts so. The first step then has the same graph as all later ones.
+        """
         tensor = self._new(layout, next(self._ids))
         tensor._value.buffer.upload = Zeros.ZEROS
         return tensor
@@ -126,13 +135,13 @@ class Dispatcher:
         return self._new(layout, None)
 
     def whole(self, view: DeviceTensor) -> DeviceTensor:
-        """Returns the tensor of which a tensor is a direct view."""
+        """Returns the tensor from which a view was directly made."""
         assert view._value.parent is not None
         return wrap(view._value.parent, view._owner)
 
     def is_only_name(self, tensor: DeviceTensor) -> bool:
         """Reports whether no other tensor shares a tensor's buffer."""
-        return sys.getrefcount(tensor._owner) <= 2  # The call has a reference too.
+        return sys.getrefcount(tensor._owner) <= 2  # The argument of getrefcount is one more reference.
 
     def is_stored(self, tensor: DeviceTensor) -> bool:
         """Reports whether an earlier graph has computed a tensor."""
@@ -145,7 +154,10 @@ class Dispatcher:
 
     @contextmanager
     def within_model(self) -> Iterator[None]:
-        """Keeps a block's calls together in the queue, as those of one module are, and those of other threads out."""
+        """Treats the calls within the context as one call of a model, so that a nested module does not send the queue.
+
+        Other threads cannot queue calls meanwhile.
+        """
         with self._lock:
             self.model_depth += 1
             try:
@@ -176,7 +188,7 @@ class Dispatcher:
 
     @contextmanager
     def outside_script(self) -> Iterator[None]:
-        """Lets this package compute with PyTorch, whatever modes the script or PyTorch's own callers have set."""
+        """Lets this package compute with plain PyTorch, by suspending autograd and all modes that are active."""
         with (
             self._lock,
             torch._C.DisableTorchFunction(),
@@ -187,6 +199,7 @@ class Dispatcher:
             yield
 
     def _fetch(self, buffers: Sequence[Buffer], will_write: bool = False) -> None:
+        """Gives buffers their mirrors. With will_write, it also sends the queued calls that may still read them."""
         for buffer in buffers:
             if buffer.loan is not None and not will_write:
                 self._settle_loan(buffer)
@@ -200,7 +213,10 @@ class Dispatcher:
         self._note_if_sent()
 
     def _settle_loan(self, buffer: Buffer) -> None:
-        """Takes over what the script has written through NumPy, and ends the loan if its arrays are gone."""
+        """Copies the script's writes through NumPy from a buffer's loan to its mirror.
+
+        It also drops the loan if no array shares it any longer.
+        """
         assert buffer.loan is not None and buffer.mirror is not None
         if not have_same_bytes(buffer.loan, buffer.mirror):
             self._fetch([buffer], will_write=True)
@@ -210,7 +226,7 @@ class Dispatcher:
             buffer.loan = None
 
     def _writes_to_loan(self, signature: DeviceSignature, tensors: Sequence[DeviceTensor]) -> bool:
-        """Settles the loans of a call's operands, and reports whether an array must see the call's result."""
+        """Takes over any NumPy writes to a call's operands, and reports whether the call overwrites a loaned buffer."""
         with self.outside_script():
             for buffer in (tensor._value.buffer for tensor in tensors):
                 if buffer.loan is not None:
@@ -222,6 +238,7 @@ class Dispatcher:
             raise Error("a worker process cannot use a tensor on the mesh; call .cpu() first, or pass num_workers=0")
 
     def _note_if_sent(self) -> None:
+        """Resets what the dispatcher tracks about the queue, if the queue has just been sent."""
         if not self._executor.entries:
             self._copies.clear()
             self._collector.after_queue()
@@ -234,7 +251,8 @@ class Dispatcher:
         if op.namespace == "c10d":  # A process group returns a handle, and works on memory.
             return functools.partial(self.run_on_client, reason="the mesh lacks it")
         if schema_of(op).is_view and op.has_kernel_for_dispatch_key(torch._C.DispatchKey.CompositeImplicitAutograd):
-            return lambda op, args, kwargs: op.decompose(*args, **kwargs)  # It may copy, as contiguous does.
+            # Such a view operator may have to copy, as contiguous does.
+            return lambda op, args, kwargs: op.decompose(*args, **kwargs)
         if torch.Tag.inplace_view in op.tags:
             return self._change_layout
         if schema_of(op).is_random:
@@ -248,7 +266,10 @@ class Dispatcher:
         return self.call(op, lifted or args, kwargs, lifts=lifted is not None)
 
     def _draw(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Seeds a random call from PyTorch's generator, so that seeds, saved states and checkpointing work."""
+        """Queues a random call with a seed from PyTorch's generator.
+
+        torch.manual_seed, a restored generator state and activation checkpointing then repeat the device's numbers too.
+        """
         if self._is_before_first_use(tensors_in([args, *kwargs.values()])):
             return self.run_on_client(op, args, kwargs, None)
         options = dict(kwargs)
@@ -286,7 +307,10 @@ class Dispatcher:
     def call(
         self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], lifts: bool = False, seed: int | None = None
     ) -> Any:
-        """Is the handler of an ordinary operator."""
+        """Handles an ordinary operator: it queues the call, or returns a view, or runs the call on the client.
+
+        With lifts, the call's Python numbers become inputs of the graph. A random call has a seed.
+        """
         # A larger integer stays in the signature, where it keeps its exact value at the cost of a graph of its own.
         templates, tensors, scalars = encode_call(args, kwargs, LARGEST_EXACT_INTEGER if lifts else None)
         keys = []
@@ -322,6 +346,7 @@ class Dispatcher:
         args: Sequence[Any],
         kwargs: dict[str, Any],
     ) -> Any:
+        """Appends a call to the queue, and returns its results. The call may still turn out to run on the client."""
         if not self._is_forward_open:
             if _is_tracked(tensors):
                 self._begin_forward()
@@ -366,7 +391,10 @@ class Dispatcher:
         self._is_forward_open = self.is_within_step = True
 
     def _is_before_first_use(self, tensors: Any) -> bool:
-        """Reports whether a call belongs to a model's set-up, which is cheaper on the client than as a graph."""
+        """Reports whether a call is part of setting a model up, such as initialising a weight that no graph has used.
+
+        Such a call is cheaper to run on the client than to compile.
+        """
         if self._is_forward_open or self.model_depth:
             return False
         own = [tensor for tensor in tensors if isinstance(tensor, DeviceTensor)]
@@ -385,11 +413,13 @@ class Dispatcher:
     def _call_with_host_tensors(
         self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], lifts: bool, seed: int | None
     ) -> Any:
+        """Handles a call that mixes host tensors with the device's, by copying the former or by running it here."""
         with torch._C.DisableTorchFunction():
             tensors = list(tensors_in([args, *kwargs.values()]))
             written = written_tensors(op, args, kwargs)
             if any(not isinstance(tensor, DeviceTensor) for tensor in written):
-                return self.run_on_client(op, args, kwargs, None)  # The script's own tensor must be right at once.
+                # The call writes to a host tensor, which the script can read at any time without a wait.
+                return self.run_on_client(op, args, kwargs, None)
             if self._is_before_first_use(tensors) and not _is_tracked(tensors):
                 return self.run_on_client(op, args, kwargs, None)
             if not all(isinstance(tensor, DeviceTensor) or can_move(tensor) for tensor in tensors):
@@ -404,7 +434,8 @@ class Dispatcher:
         return self.copy_of(x) if isinstance(x, torch.Tensor) and not isinstance(x, DeviceTensor) else x
 
     def copy_of(self, tensor: torch.Tensor) -> DeviceTensor:
-        """Returns an operand with the elements that a host tensor has now, since the script may change them later."""
+        """Returns a device tensor with the elements that a host tensor has now, since the script may change them later.
+        """
         elements = tensor.detach()
         for axis, stride in enumerate(tensor.stride()):
             if stride == 0 and tensor.shape[axis] > 1:
@@ -424,7 +455,7 @@ class Dispatcher:
         return expanded
 
     def run_on_client(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], reason: str | None) -> Any:
-        """Waits for a call's operands, and runs it with PyTorch. With a reason, it tells the user of that cost."""
+        """Waits for a call's operands, and runs it with PyTorch. A reason is shown in a notice about that cost."""
         with self.outside_script():
             own = [x for x in tensors_in([args, *kwargs.values()]) if isinstance(x, DeviceTensor)]
             written = [x for x in written_tensors(op, args, kwargs) if isinstance(x, DeviceTensor)]
@@ -456,7 +487,10 @@ class Dispatcher:
             return pytree.tree_map_only(torch.Tensor, for_script, result)
 
     def _store(self, tensor: DeviceTensor, host: torch.Tensor, place: tuple[int, Layout]) -> None:
-        """Takes note that the client has changed a tensor through its mirror, or has given it other memory."""
+        """Takes note that a call on the client has overwritten a tensor's mirror.
+
+        place is the mirror's address and layout before the call. If those differ now, the tensor gets a new buffer.
+        """
         self._note_write(tensor._value.buffer)
         if _place(host) != place:
             tensor.rebind(self.move(host.clone()))

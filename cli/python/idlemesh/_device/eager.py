@@ -25,7 +25,10 @@ def laid_out(elements: torch.Tensor, buffer: Buffer) -> torch.Tensor:
 
 
 def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]) -> dict[Buffer, torch.Tensor]:
-    """Returns the final elements of every buffer that some entries use. It changes none of the initial tensors."""
+    """Runs entries with PyTorch, and returns the final elements of every buffer that they use.
+
+    The function initial gives the elements of a buffer before the entries, which are not changed.
+    """
     written = {entry.operands[i].buffer for entry in entries for i in entry.signature.written}
     elements: dict[Buffer, torch.Tensor] = {}
     for entry in entries:

@@ -23,14 +23,17 @@ from .segment import Segment, Structures, changed_buffers, needed_entries
 from .signatures import Route
 from .statistics import Statistics
 
-_UNUSED = 0  # the ID of the graphs' last result, which only carries the memory budget
-_FIRST_PREVIEW = 1 << 62  # the first ID of the results of a preview
-_SMALL = 1 << 12  # elements, up to which the client computes a tensor rather than wait for it
-_TINY = 1 << 8  # elements, up to which a result is fetched along with another
+# Every graph has a last result that only carries its memory budget. It is stored under this ID, and never read.
+_UNUSED = 0
+_FIRST_PREVIEW = 1 << 62  # The temporary results of a preview get IDs from here on.
+_SMALL = 1 << 12  # The client computes tensors of up to this many elements rather than wait for them.
+_TINY = 1 << 8  # A result of up to this many elements may be fetched along with another.
 _MAX_CALLS_HERE = 64
-_MAX_PREFETCHED = 1024  # tensors
-_READ_AHEAD = (16 << 10, 1 << 20, 16 << 20, 256 << 20)  # bytes, for the first reads in a row and for all later ones
-_MAX_KEPT_ACTIVATIONS = 2 << 30  # bytes, beyond which repeating a forward pass is better than storing them
+_MAX_PREFETCHED = 1024  # One read fetches at most this many further tensors.
+# Consecutive reads fetch this many further bytes each. The last number holds for all later reads.
+_READ_AHEAD = (16 << 10, 1 << 20, 16 << 20, 256 << 20)
+# If a wait would make the device store more bytes of activations than this, a preview repeats the forward pass instead.
+_MAX_KEPT_ACTIVATIONS = 2 << 30
 _NLL_LOSS, _NLL_LOSS_2D = aten.nll_loss_forward.default, aten.nll_loss2d_forward.default
 
 
@@ -47,13 +50,15 @@ def _operands(entries: Iterable[Entry]) -> set[Buffer]:
 
 
 def _results_of(entries: Sequence[Entry], needed_later: set[Buffer]) -> set[Buffer]:
-    """Returns the buffers that a graph of some entries must store."""
+    """Returns the buffers that a graph of some entries must store, because the script or a later call may read them."""
     results = {x for x in changed_buffers(entries) if x.owner() is not None or x in needed_later}
     for entry in entries:
         op = entry.signature.op
-        if op is ADAMW_STEP:  # It works in place, even if only its optimizer's state is still reachable.
+        # The kernel overwrites both the parameter and the moments, even if the script has dropped one of them.
+        if op is ADAMW_STEP:
             results.update([entry.operands[0].buffer, entry.operands[3].buffer])
-        elif op is _NLL_LOSS or op is _NLL_LOSS_2D:  # It checks its labels, even if only its gradient is used.
+        # The loss reports invalid labels, so it must run even if only its gradient is used.
+        elif op is _NLL_LOSS or op is _NLL_LOSS_2D:
             results.add(entry.results[0].buffer)
     return results
 
@@ -66,8 +71,9 @@ def _is_unwinding() -> bool:
 class Executor:
     """Owns the queue and the service's tensors. Its caller must have left the script's modes and autograd.
 
-    A script that is continued does not repeat what it has done to handle its interruption, such as saving its model.
-    Reads during an exception are therefore provisional: they leave the device's tensors as the last whole step has.
+    A script may read tensors while it handles an exception, for example to save its model after Ctrl-C. When the script
+    is continued, it does not repeat those reads. They are therefore *provisional*: a replay may skip them, and they
+    leave the device's tensors as they were after the last whole step.
     """
 
     def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics) -> None:
@@ -75,24 +81,24 @@ class Executor:
         self._outbox = outbox
         self._graphs = graphs
         self._statistics = statistics
-        self._stored: dict[int, Buffer] = {}  # the buffers that the service has
+        self._stored: dict[int, Buffer] = {}  # The service holds these buffers, by their IDs.
         self._structures = Structures()
         self._checksum = Checksum()
-        self._end_of_step = 0  # the number of entries up to the end of an optimizer's step
-        self._data_of_step = 0  # the checksum's part for data at that time
+        self._end_of_step = 0  # This many entries lead up to the end of an optimizer's step that has not been sent.
+        self._data_of_step = 0  # This was Checksum.data at the end of that step.
         self._reads_in_a_row = 0
         self._failure: BaseException | None = None
         self.is_refused = False
 
     def note_data(self, tensor: torch.Tensor) -> None:
-        """Takes note of a tensor that the script gives the device."""
+        """Adds a tensor that the script gives the device to the checksum."""
         self._checksum = self._checksum.with_data(tensor)
 
     def is_stored(self, buffer: Buffer) -> bool:
         return buffer.id in self._stored
 
     def end_step(self) -> None:
-        """Ends a graph after the optimizer's step, so that the logging that may follow makes no variant of the step.
+        """Ends a graph after the optimizer's step, so that steps with and without logging after them share one graph.
 
         The graph is sent later, when the script has dropped the gradients, which the device then need not store.
         """
@@ -122,7 +128,12 @@ class Executor:
         self._outbox.close()
 
     def read(self, buffers: Sequence[Buffer], is_within_step: bool, is_before_backward: bool) -> None:
-        """Gives buffers their mirrors, with at most one round trip."""
+        """Gives buffers their mirrors, with at most one round trip.
+
+        In order of preference, it computes them on the client, downloads them without running the queue, computes them
+        in a preview, or runs the whole queue first. It also fetches small tensors that the script is likely to read
+        next.
+        """
         missing = [buffer for buffer in buffers if buffer.mirror is None]
         if not missing:
             return
@@ -161,7 +172,10 @@ class Executor:
 
     @contextmanager
     def recording(self, refusal: Exception) -> Iterator[list[Entry]]:
-        """Moves the calls of a block from the queue to a list. Whatever needs the device meanwhile raises refusal."""
+        """Yields a list that gets the calls which are made within the context, and takes those calls out of the queue.
+
+        Anything that needs the device meanwhile raises the given exception.
+        """
         recorded: list[Entry] = []
         start, failure = len(self.entries), self._failure
         self._failure = failure or refusal
@@ -178,7 +192,10 @@ class Executor:
 
     @contextmanager
     def repeating(self, entries: Sequence[Entry]) -> Iterator[None]:
-        """Sends the queue, and then one request with the block's runs of some recorded calls."""
+        """Sends the queue, and after the context one request with the runs that overwrite has added within it.
+
+        The entries are the recorded calls of those runs, which count towards the checksum.
+        """
         with self._failing_for_good():
             self._send_queue()
             self._reads_in_a_row = 0
@@ -187,13 +204,15 @@ class Executor:
             self._outbox.send(self._checksum, ends_first_step=False)
 
     def overwrite(self, targets: Sequence[Buffer], segment: Segment, compiled: Compiled) -> None:
-        """Adds a run whose results replace the elements of some of its inputs."""
+        """Adds a run of a compiled segment to the request. Its results replace the elements of the targets."""
         self._add_run(segment, compiled, [buffer.id or _UNUSED for buffer in targets])
         for buffer in targets:
             buffer.mirror = None
 
     def _compute_here(self, buffer: Buffer, changed: set[Buffer], is_within_step: bool) -> bool:
-        """Computes a buffer if that is cheap and the client has the operands, as for the mean of a fetched loss.
+        """Tries to compute a buffer's mirror on the client, and reports whether it has.
+
+        It does so if that is cheap and the client has the operands, as for the mean of a loss that was fetched.
 
         A dry run computes anything within its first step, because it must reach the end of that without paying.
         """
@@ -218,7 +237,10 @@ class Executor:
         return True
 
     def _ahead_of(self, buffer: Buffer, changed: set[Buffer]) -> list[Buffer]:
-        """Returns ever more of the following buffers while the script only reads, as it does to save a model."""
+        """Returns the buffers to fetch along with one that the script reads, which are those with the next IDs.
+
+        A script that saves a model reads one weight after another, so the amount grows with each consecutive read.
+        """
         room = _READ_AHEAD[min(self._reads_in_a_row, len(_READ_AHEAD) - 1)]
         self._reads_in_a_row += 1
         ahead: list[Buffer] = []
@@ -233,7 +255,11 @@ class Executor:
         return sum(4 * _elements(x) for x in live if x.id not in self._stored) > _MAX_KEPT_ACTIVATIONS
 
     def _preview(self, missing: Sequence[Buffer], ahead: set[Buffer], is_provisional: bool) -> bool:
-        """Computes only some buffers, and keeps the queue, so that the whole step can still be fused and recomputed."""
+        """Tries to compute only the missing buffers and those ahead, and reports whether it has.
+
+        The calls stay in the queue and run again with the rest of the step. That step is then still one graph, in which
+        the runner can fuse operators and recompute activations instead of storing them.
+        """
         changed = changed_buffers(self.entries)
         segment = Segment(self.entries, ahead.union(changed.intersection(missing)), self._structures)
         updates_in_place = any(entry.signature.op is ADAMW_STEP for entry in segment.entries)
@@ -285,7 +311,8 @@ class Executor:
             self._statistics.waits[here()] += 1
         checksum = self._checksum.with_read(buffers[0].id or _UNUSED) if request.is_provisional else self._checksum
         for id, reply in self._outbox.send(checksum, ends_first_step, waits=True).items():
-            if id in self._stored:  # The run that this one continues may have fetched other tensors ahead.
+            # A replayed reply may hold other prefetched tensors than this process has asked for.
+            if id in self._stored:
                 found[self._stored[id]] = laid_out(torch.from_numpy(reply), self._stored[id])
         return found
 
@@ -307,7 +334,7 @@ class Executor:
             self._run_first(len(self.entries), frees=True)
 
     def _run_first(self, count: int, frees: bool) -> None:
-        """Moves the first entries from the queue to the request."""
+        """Takes the first entries out of the queue, and adds their graphs to the request that is being built."""
         if frees:
             self._free_unreachable()
         entries, self.entries = self.entries[:count], self.entries[count:]
@@ -329,6 +356,10 @@ class Executor:
             self._run(segment)
 
     def _run(self, segment: Segment) -> None:
+        """Adds a segment's graph to the request.
+
+        If it cannot be lowered, the calls at fault are split off and run here.
+        """
         compiled = self._compile(segment)
         if isinstance(compiled, Compiled):
             ids = [buffer.id or _UNUSED for buffer in segment.outputs]
@@ -349,7 +380,7 @@ class Executor:
         return compiled
 
     def _run_here(self, entry: Entry) -> None:
-        """Runs a call that has turned out not to lower. Later calls with its signature are not queued."""
+        """Runs a call on the client, because it cannot be lowered. Later calls with its signature are not queued."""
         entry.signature.route = Route.CLIENT
         operands = list(dict.fromkeys(value.buffer for value in entry.operands))
         size = sum(map(_bytes, operands))
@@ -369,7 +400,10 @@ class Executor:
         self._outbox.request.run(graph.number, [*inputs, *compiled.host_inputs], [*outputs, _UNUSED])
 
     def _bind(self, buffer: Buffer) -> int | Array:
-        """Returns a graph's input, which the request first uploads if the device lacks it."""
+        """Returns a buffer as an input of a graph: its ID, or its elements if it has no ID.
+
+        If the device lacks the buffer, this first adds its upload to the request.
+        """
         upload, id = buffer.upload, buffer.id
         if id is None:
             return to_numpy(upload)
@@ -395,7 +429,10 @@ class Executor:
 
     @contextmanager
     def _failing_for_good(self) -> Iterator[None]:
-        """After an error, the device may have run any part of the queue, so no later value can be trusted."""
+        """Makes an error within the context permanent, so that every later use of the device raises too.
+
+        After an error, the device may have run any part of the queue, so no later value can be trusted.
+        """
         if self._failure is not None:
             raise self._failure
         with deferring_interrupt():
@@ -412,7 +449,10 @@ class Executor:
 
 
 def _split(entries: Sequence[Entry], position: int | None) -> list[Sequence[Entry]]:
-    """Isolates all calls of a refused entry's operator. If the cause is unknown, it halves the entries."""
+    """Splits entries so that each call of the operator at a position is a part of its own.
+
+    The position is that of the call that could not be lowered. If it is unknown, the entries are halved.
+    """
     if position is None:
         return [entries[: len(entries) // 2], entries[len(entries) // 2 :]]
     parts: list[list[Entry]] = [[]]

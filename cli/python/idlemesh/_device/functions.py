@@ -24,7 +24,7 @@ _IN_PLACE_OPERATORS = ("add", "sub", "mul", "truediv", "div", "floordiv", "mod",
 _NOT_WRITING = ("requires_grad_", "share_memory_", "detach_", "set_", "rename_")
 _FILL_VALUES: dict[Any, int | None] = {torch.empty: 0, torch.zeros: 0, torch.ones: 1, torch.full: None}
 _COMPARISONS = [form.format(name) for name in ("eq", "ne", "lt", "le", "gt", "ge") for form in ("{}", "__{}__")]
-_MIN_DEVICE_MASK = 1 << 20  # elements
+_MIN_DEVICE_MASK = 1 << 20  # A comparison on the host with at least this many results moves to the device.
 
 
 def _has_device_tensor(*arguments: Any) -> bool:
@@ -66,6 +66,8 @@ class _Download(torch.autograd.Function):
 
 
 class Functions(TorchFunctionMode):
+    """The TorchFunctionMode of a session. It has a handler for each function that must behave otherwise on the mesh."""
+
     def __init__(self, dispatcher: Dispatcher, placement: Placement) -> None:
         super().__init__()
         self._dispatcher = dispatcher
@@ -101,12 +103,12 @@ class Functions(TorchFunctionMode):
         return func(*args, **_for_host(kwargs)) if kwargs else func(*args)
 
     def run_within(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Runs a new thread, since each has modes of its own."""
+        """Runs the body of a new thread within this mode, because PyTorch keeps its modes for each thread."""
         with self:
             return function(*args)
 
     def close(self) -> None:
-        """Leaves the threads that outlive the session alone."""
+        """Removes all handlers, so that threads which outlive the session get plain PyTorch."""
         self._handlers.clear()
 
     def _share(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
@@ -121,7 +123,8 @@ class Functions(TorchFunctionMode):
     def _create(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Puts a step's new floats on the device if they are meant for it, as in zeros(n, device=x.device).
 
-        Libraries fill such buffers through views and through out, which on the client would move the computation there.
+        Libraries fill such buffers through views and through out, and a buffer on the client would force those calls to
+        run there.
         """
         dispatcher = self._dispatcher
         is_for_device = kwargs.get("device") is CPU and (dispatcher.model_depth or dispatcher.is_within_step)
@@ -134,14 +137,16 @@ class Functions(TorchFunctionMode):
         return func(*args, **_for_host(kwargs))
 
     def _compare(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Lets the device expand a fused loss's labels to a mask of the vocabulary, which would be a large upload.
+        """Runs a large comparison of host integers on the device, so that its result need not be uploaded.
 
-        Only a custom function of autograd gets this, because a model's attention masks are more useful on the client.
+        A library's fused loss compares its labels with arange(vocabulary) to get a one-hot mask. Only code within a
+        custom autograd function is treated so, because a model's attention masks are more useful on the client.
         """
         dispatcher = self._dispatcher
         is_in_step = dispatcher.model_depth or dispatcher.is_within_step
         if is_in_step and _is_in_custom_function() and not kwargs and _is_outer_comparison(args):
-            return func(*(dispatcher.copy_of(x.float()) for x in args))  # The runner has integers off the device.
+            # The runner computes with integers on its CPU, so floats are passed.
+            return func(*(dispatcher.copy_of(x.float()) for x in args))
         return func(*args, **kwargs)
 
     def _within_mode(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
@@ -156,6 +161,7 @@ class Functions(TorchFunctionMode):
             self._dispatcher.end_backward()
 
     def _write(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Handles a method in place. A host tensor that is about to get the device's results moves there first."""
         if type(args[0]) is not DeviceTensor and _has_device_tensor(args[1:], *kwargs.values()):
             self._placement.promote(args[0])
         return func(*args, **kwargs)
@@ -167,7 +173,10 @@ class Functions(TorchFunctionMode):
         return func(tensor, data)
 
     def _to(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """A tensor stays where it is, unless the user's own code names the CPU, which on a GPU makes a copy."""
+        """Handles Tensor.to. The tensor stays where it is, unless the user's own code names the CPU.
+
+        On a GPU that would make a copy, so the result is a copy here too.
+        """
         tensor, *rest = args
         device = rest[0] if rest else kwargs.get("device")
         is_device = isinstance(device, (str, torch.device)) or type(device) is int
@@ -178,7 +187,8 @@ class Functions(TorchFunctionMode):
         result = func(tensor, *rest, **kwargs)
         names_cpu = type(result) is DeviceTensor and is_device and device is not CPU and str(device) == "cpu"
         if names_cpu and is_users(sys._getframe(2).f_code.co_filename):
-            # A script for the CPU names it in the middle of its model, where a wait would be too costly.
+            # A script that was written for the CPU may call to("cpu") in the middle of its model, where a wait would
+            # cost too much. A tensor in autograd's graph is therefore copied on the device.
             return result.clone() if result.requires_grad and torch.is_grad_enabled() else result.to_host()
         return result
 
@@ -189,7 +199,8 @@ class Functions(TorchFunctionMode):
         return _Download.apply(tensor)
 
     def _with_host_indices(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Serves a function that reads its later arguments' memory without the dispatcher."""
+        """Downloads all arguments but the first for a function that reads their memory directly, such as tensor_split.
+        """
 
         def on_host(x: Any) -> Any:
             return x.to_host() if isinstance(x, DeviceTensor) else x
@@ -211,7 +222,8 @@ class Functions(TorchFunctionMode):
             assert attn_mask is not None
             attn_mask, is_causal = self._simplified(attn_mask, (query.shape[-2], key.shape[-2]))
         result = attention(query, key, value, attn_mask, dropout_p, is_causal, draws_key=True, **options)
-        if query.dim() == 4 and query.stride(1) < query.stride(2):  # Scripts rely on the query's order of axes in view.
+        # PyTorch's own result has the query's order of axes in memory, and scripts call view on it.
+        if query.dim() == 4 and query.stride(1) < query.stride(2):
             result = result.transpose(1, 2).contiguous().transpose(1, 2)
         return result
 
@@ -224,6 +236,7 @@ class Functions(TorchFunctionMode):
 
 
 def _on_device(replacement: Callable[..., Any]) -> _Handler:
+    """Returns a handler that calls a replacement only if the call has a device tensor and none of float64."""
     def handler(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         is_wide = any(x.dtype is torch.float64 for x in tensors_in([args, *kwargs.values()]))
         return (replacement if _has_device_tensor(args, *kwargs.values()) and not is_wide else func)(*args, **kwargs)

@@ -30,8 +30,8 @@ from .segment import Segment
 
 _MAX_GRAPHS = 256
 _MAX_FORMS = 256
-_MAX_PATTERNS = 4  # of one form
-_ANNOUNCED_CALLS = 1000  # Lowering so many takes over a second.
+_MAX_PATTERNS = 4  # One form may have this many patterns.
+_ANNOUNCED_CALLS = 1000  # Lowering this many calls takes over a second, so the user is told.
 _SEEDS = "seeds"
 
 
@@ -44,12 +44,14 @@ class Graph:
     inputs: list[int]
     """The positions of the segment's inputs that it reads."""
     locations: dict[str, Location]
-    """The source of each node, by its name."""
+    """The source line of each node, by the node's name."""
     is_defined: bool = False
     """Whether the service has the graph."""
 
 
 class Compiled(NamedTuple):
+    """A graph, with the scalars, the seeds and the lengths for one run of it."""
+
     graph: Graph
     host_inputs: list[Array]
 
@@ -63,20 +65,22 @@ class Refused(NamedTuple):
 
 @dataclass
 class _FormGraphs:
-    """The segments of one form."""
+    """The graphs that have been compiled for the segments of one form."""
 
     values: HostValues
     slots: Slots
-    exact: dict[bytes, Graph | Refused] = field(default_factory=dict)  # by a hash of the integers
-    examples: list[Example] = field(default_factory=list)  # with the latest first
-    patterns: dict[Pattern, list[tuple[Box, Graph | None]]] = field(default_factory=dict)  # None if no graph serves
+    # These graphs each serve one set of integers, and are found by Segment.digest.
+    exact: dict[bytes, Graph | Refused] = field(default_factory=dict)
+    examples: list[Example] = field(default_factory=list)  # No pattern covers these segments yet. The latest is first.
+    # Each pattern has a graph for some ranges of lengths, or None for a range that no single graph serves.
+    patterns: dict[Pattern, list[tuple[Box, Graph | None]]] = field(default_factory=dict)
 
 
 class Graphs:
     """The graphs of one script. The least recently used ones are dropped, so that memory stays bounded."""
 
     def __init__(self, check: Callable[[Segment, Recording, GraphModule], None]) -> None:
-        """The function sees each graph that is lowered for one segment alone, before any scalar is an input."""
+        """check is called with each graph that is lowered for one set of sizes and that has no varying scalars."""
         self.dropped: list[int] = []
         """The numbers of the graphs that the service can forget."""
         self.count = 0
@@ -85,10 +89,12 @@ class Graphs:
         self._graphs: OrderedDict[int, Graph] = OrderedDict()
 
     def of(self, segment: Segment) -> Compiled | Refused:
+        """Returns the graph for a segment, which is compiled if necessary, with the inputs for this run of it."""
         cached = self._graphs_of(segment)
         step = cached.values.add_scalars(np.array(segment.scalars, np.float64), ())
         slots = cached.values.slots()
-        if slots != cached.slots:  # A number that the graphs have as a constant has changed.
+        # A scalar that the graphs have as a constant has changed, so they must be compiled again.
+        if slots != cached.slots:
             cached.slots = slots
             cached.exact = {}
             cached.patterns = {pattern: [] for pattern in cached.patterns}
@@ -138,6 +144,7 @@ class Graphs:
         return cached.exact[key], ()
 
     def _adds_pattern(self, cached: _FormGraphs, example: Example) -> bool:
+        """Takes note of a segment with new sizes, and reports whether that has led to a new pattern."""
         is_known = any(np.array_equal(example.integers, other.integers) for other in cached.examples)
         is_covered = any(pattern.point_of(example.integers) is not None for pattern in cached.patterns)
         if is_known or is_covered or len(cached.patterns) == _MAX_PATTERNS:
@@ -201,7 +208,7 @@ class Graphs:
 
 
 def with_seeds(compiled: Compiled, seeds: Sequence[int]) -> Compiled:
-    """Returns the same run with other random numbers."""
+    """Returns the same run with other seeds for its random calls."""
     scalars, _, *lengths = compiled.host_inputs
     return Compiled(compiled.graph, [scalars, _seed_words(seeds), *lengths])
 
@@ -233,7 +240,10 @@ class _Encoder:
         self._seed_rows = {call: row for row, call in enumerate(random_calls)}
 
     def encode(self, lowered: GraphModule) -> Encoded:
-        """Gives each random call a seed of its own, so that its numbers do not depend on the rest of the graph."""
+        """Encodes a lowered graph as ONNX nodes.
+
+        Each random call gets a seed of its own, so that its numbers do not depend on the rest of the graph.
+        """
         calls: dict[str, int] = {}
         call = 0
         for fx_node in lowered.graph.nodes:  # A node that a rewrite has added belongs to the call before it.

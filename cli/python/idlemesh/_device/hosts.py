@@ -25,8 +25,8 @@ _TRACING = (
     *(os.path.join(PACKAGE, stage, "") for stage in ("_training", "_inference")),
     *(os.path.join(_TORCH, *name.split(".")[1:], "") for name in _EXPORTERS),
 )
-_MAX_DEPTH = 6  # of a tensor within a dataset
-_MAX_ITEMS = 1000  # The items of a longer list are taken to be alike.
+_MAX_DEPTH = 6  # The search for tensors goes this deep into a dataset.
+_MAX_ITEMS = 1000  # A longer list is searched only if its first item has a tensor on the mesh.
 
 
 def exporters() -> Iterator[tuple[Any, str]]:

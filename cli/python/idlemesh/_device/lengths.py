@@ -1,7 +1,9 @@
 """Lets the segments of one form share a graph, although their sizes differ, as with dynamic padding.
 
-The script's Python runs at every size, so each segment's own integers show whether it follows the formulas. Lowering
-may decide by a size, so a graph serves only the lengths between those at which it was lowered.
+A *pattern* gives all integers of a form as polynomials in one or two of them, the *lengths*. A *point* is a value for
+each length. The script's Python runs at every size, so each segment's own integers show whether it follows a pattern,
+and no guards are needed. Lowering may decide by a size, so a graph serves only the lengths between those at which it
+was lowered.
 """
 
 import itertools
@@ -19,7 +21,7 @@ from .._dynamic_shapes.recordings import MIN_LENGTH, RecordingTemplate
 
 MAX_EXAMPLES = 16
 
-_MAX_CANDIDATES = 4  # among the smallest integers that vary, of which one or two are the lengths
+_MAX_CANDIDATES = 4  # The lengths are sought among this many of the smallest integers that vary.
 _WIDENINGS = (2, 1.25, 1)
 
 
@@ -29,7 +31,7 @@ class Example(NamedTuple):
 
 
 class Box(NamedTuple):
-    """The points between two corners."""
+    """A range of lengths: all points between two corners, inclusive."""
 
     low: Point
     high: Point
@@ -42,7 +44,10 @@ class Pattern:
     """The integers of a form, as polynomials in one or two of them, which are called the lengths."""
 
     def __init__(self, positions: Sequence[int], fit: Fit, examples: Sequence[Example]) -> None:
-        """The examples follow the points of the fit. It raises NoFit unless polynomials describe them."""
+        """Takes one example for each of the fit's points, and raises NoFit unless polynomials describe them.
+
+        The positions say which of a segment's integers are the lengths.
+        """
         self._positions = positions
         self.points = list(fit.points)
         """The lengths of the examples, and of the later segments that have needed a wider graph."""
@@ -68,7 +73,7 @@ class Pattern:
 
 
 def find_pattern(examples: Sequence[Example]) -> Pattern | None:
-    """Returns the simplest pattern of the first few examples, which are distinct."""
+    """Returns the simplest pattern that fits the first example and enough others, or None. The examples must differ."""
     matrix = np.stack([example.integers for example in examples])
     varying = np.flatnonzero((matrix != matrix[0]).any(0))
     columns, firsts = np.unique(matrix[:, varying], axis=1, return_index=True)

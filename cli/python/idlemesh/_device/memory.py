@@ -23,7 +23,7 @@ def overlap(a: torch.Tensor, b: torch.Tensor) -> bool:
 
 
 def lies_within(inner: torch.Tensor, outer: torch.Tensor) -> bool:
-    """Reports whether a tensor is a view of a dense one."""
+    """Reports whether outer is dense, and holds all elements of inner in the same type."""
     (inner_start, inner_end), (start, end) = _span(inner), _span(outer)
     return inner.dtype is outer.dtype and start <= inner_start and inner_end <= end == start + outer.nbytes
 

@@ -1,4 +1,4 @@
-"""Gives a few operators another form with the same results, because they would otherwise wait or be slow."""
+"""Rewrites a few operators into calls with the same results, because they would otherwise wait or be slow."""
 
 import functools
 import math
@@ -20,6 +20,8 @@ _ADAMS = (aten._fused_adam_, aten._fused_adamw_)
 
 
 class Operators:
+    """Registers its handlers with a dispatcher when it is created."""
+
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         dispatcher.handlers |= dict.fromkeys((aten.index.Tensor, *_PUTS), self._index)
@@ -31,7 +33,11 @@ class Operators:
         dispatcher.handlers[aten.native_layer_norm_backward.default] = self._layer_norm_backward
 
     def _index(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Replaces masks by the positions that they select, so that only they are fetched, and not the tensor."""
+        """Indexes with a boolean mask, whose result has a shape that depends on the mask's elements.
+
+        Only the mask is downloaded, and is replaced by the positions that it selects. The indexed tensor stays on the
+        device.
+        """
         x, indices, *rest = args
         masks = [i for i in indices if i is not None and i.dtype in (torch.bool, torch.uint8)]
         if not masks or op in _PUTS and not rest[0].dim():  # One number can fill a mask without a wait.
@@ -63,7 +69,11 @@ class Operators:
         return results
 
     def _layer_norm_backward(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """The runner takes epsilon from a forward call in the same graph, so a wait in between needs a new one."""
+        """Queues the gradient of a layer norm.
+
+        The runner takes epsilon from the forward call, which must be in the same graph. If a wait has already sent that
+        call, it is queued once more.
+        """
         gradient, x, shape, mean, rstd, *rest = args
         epsilon = getattr(getattr(mean, "_owner", None), "epsilon", None)
         if epsilon is not None and self._dispatcher.is_stored(mean):
@@ -71,7 +81,10 @@ class Operators:
         return self._dispatcher.call(op, (gradient, x, shape, mean, rstd, *rest), kwargs)
 
     def _adam(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
-        """Queues the runner's kernel for each parameter. The counts of steps are on the host."""
+        """Handles PyTorch's fused Adam and AdamW by queueing the runner's kernel for each parameter.
+
+        The counts of steps stay on the host, which computes the bias corrections from them.
+        """
         given = bind(op, args, kwargs)
         if given["grad_scale"] is not None or given["found_inf"] is not None:
             self._dispatcher.run_on_client(op, args, kwargs, "the mesh does not scale gradients")
@@ -92,7 +105,8 @@ class Operators:
                     gradient = -gradient
                 if given["weight_decay"] and not is_decoupled:
                     gradient = gradient.add(parameter, alpha=given["weight_decay"])
-                # A graph drops a clone, so an update in place would change the original of a queued copy.
+                # Lowering removes clones, so updating the result of a queued clone in place would overwrite its source.
+                # Only inputs of the graph are updated in place.
                 in_place = self._is_graph_input(parameter) and self._is_graph_input(state)
                 results = self._dispatcher.call(ADAMW_STEP, (parameter, gradient, rows[step], state, in_place), {})
                 for target, result in zip((parameter, state), results):
@@ -102,7 +116,10 @@ class Operators:
         return tensor._value.buffer.upload is not None or self._dispatcher.is_stored(tensor)
 
     def _stacked(self, parameter: Any, first: Any, second: Any) -> DeviceTensor | None:
-        """Returns both moments as the one tensor that the kernel takes, of which they become views, if they can."""
+        """Returns Adam's two moments stacked in one tensor, as the kernel takes them, or None if that is impossible.
+
+        At the first step, the optimizer's own two tensors are turned into views of the stacked one.
+        """
         if not all(isinstance(x, DeviceTensor) for x in (parameter, first, second)) or not parameter.numel():
             return None
         shape, _, _, dtype = parameter._value.layout
@@ -124,7 +141,7 @@ class Operators:
         return state
 
 
-@functools.lru_cache(maxsize=1024)  # Each step asks for that of every parameter.
+@functools.lru_cache(maxsize=1024)  # Each step asks for this layout for every parameter.
 def _layout_of_moments(shape: tuple[int, ...], dtype: torch.dtype) -> Layout:
     return Layout.of_shape((2, *shape), dtype)
 

@@ -1,4 +1,7 @@
-"""Sends requests to the link. Those of the first step are held back if possible, so that its quote precedes them."""
+"""Sends requests to the service.
+
+Those of the first step are held back if possible, so that the user sees the step's quote before anything runs.
+"""
 
 import tempfile
 from collections.abc import Callable
@@ -14,17 +17,19 @@ _MAX_UNQUOTED_REQUESTS = 64
 
 
 class Outbox:
+    """Holds the request that is being built, and the requests that wait for the first quote."""
+
     def __init__(self, link: Link, write_weights: Callable[[Path], None], is_dry_run: bool) -> None:
         self.request = Request()
         """The commands that the next call of send takes."""
         self.is_dry_run = is_dry_run
         self.on_quote: Callable[[Quote], None] | None = None
-        """Gets the quote of the first step, and is then forgotten."""
+        """A function that is called once, with the quote of the first step."""
         self._link = link
         self._write_weights = write_weights
         self._directory: tempfile.TemporaryDirectory[str] | None = None
         self._unquoted: list[Request] = []
-        self._unsent: list[tuple[Request, int]] = []  # with their checksums
+        self._unsent: list[tuple[Request, int]] = []  # Each request is paired with its checksum.
 
     def start(self) -> None:
         """Writes the weights, when the first graph needs the device. Until then, nothing is sent."""
@@ -34,7 +39,11 @@ class Outbox:
             self._link.start(Path(self._directory.name))
 
     def send(self, checksum: Checksum, ends_first_step: bool, waits: bool = False) -> dict[int, Array]:
-        """Returns the tensors that the request reads. A dry run raises SystemExit instead, once it has its quote."""
+        """Sends the current request, and returns the tensors that it reads, by their IDs.
+
+        Before the quote, a request for which the caller does not wait may be held back. A dry run raises SystemExit
+        instead of sending, once it has its quote.
+        """
         if self._directory is None:
             return {}
         request, self.request = self.request, Request()

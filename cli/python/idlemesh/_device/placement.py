@@ -17,6 +17,8 @@ _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 
 
 class Placement:
+    """Moves a script's models and tensors to the device, and back."""
+
     def __init__(self, dispatcher: Dispatcher, collector: Collector) -> None:
         self.modules: weakref.WeakValueDictionary[int, torch.nn.Module] = weakref.WeakValueDictionary()
         """The modules whose tensors have been moved, by their identity."""
@@ -25,7 +27,7 @@ class Placement:
         self._arrays: weakref.WeakValueDictionary[tuple[int, int], Array] = weakref.WeakValueDictionary()
 
     def note_array(self, tensor: torch.Tensor, array: Array) -> None:
-        """Keeps a host tensor's storage on the host for as long as an array of NumPy shares it."""
+        """Keeps a host tensor's storage on the host for as long as a NumPy array shares it."""
         self._arrays[tensor.untyped_storage()._cdata, id(array)] = array
 
     def move_module(self, model: torch.nn.Module, keeps_aliases: bool) -> None:
@@ -38,9 +40,10 @@ class Placement:
             self.move_tensors([*parameters, *buffers], keeps_aliases)
 
     def move_tensors(self, tensors: Iterable[torch.Tensor], keeps_aliases: bool) -> None:
-        """With keeps_aliases, other views of their memory move along, as those of an earlier state_dict must.
+        """Moves the tensors that can move to the device.
 
-        Otherwise those keep the old elements, as they do when a model moves to a GPU.
+        With keeps_aliases, other views of their memory move along, such as those in an earlier state_dict. Otherwise
+        those views keep the old elements, as they do when a model moves to a GPU.
         """
         with self._dispatcher.outside_script():
             unique = {id(x): x for x in tensors}.values()
@@ -66,7 +69,7 @@ class Placement:
         with torch._C.DisableTorchFunction():
             if can_move(tensor) and tensor.is_leaf and _can_swap(tensor) and not is_shared(tensor):
                 with self._dispatcher.outside_script():
-                    # The memory may be an array's of NumPy, which must see the change.
+                    # A storage that cannot be resized may belong to a NumPy array, which must see the change.
                     if tensor.untyped_storage().resizable():
                         _replace(tensor, self._dispatcher.move(tensor.detach()))
 
@@ -79,12 +82,14 @@ class Placement:
                 tensor.data = data.to_host()
 
     def _move(self, tensor: torch.Tensor, views: list[torch.Tensor] | None, shares_storage: bool) -> None:
+        """Moves one tensor, and with it those of the views that overlap it."""
         others = (x for x in views or () if x is not tensor and not isinstance(x, DeviceTensor))
         aliases = [x for x in others if overlap(x, tensor)]
         if not all(lies_within(x, tensor) and x.is_leaf and _can_swap(x) for x in aliases):
-            return  # The tensor stays on the host, which is slow and right.
+            return  # An alias cannot move along, so the tensor stays on the host, which is slow but right.
         start = int(tensor.storage_offset())
-        # A mapped file's storage is shared by all its tensors, but their elements are not, and a copy would be large.
+        # Another tensor that shares the storage must keep the old elements, so this one is copied. A memory-mapped
+        # checkpoint is exempt: its tensors share one storage but no elements, and copies of them would be large.
         is_copied = shares_storage and views is None and tensor.untyped_storage().nbytes() == tensor.nbytes
         moved = self._dispatcher.move(tensor.detach().clone() if is_copied else tensor.detach())
         for alias in aliases:
@@ -120,7 +125,8 @@ class Placement:
                     _make_ordinary(tensor)
 
     def move_state(self, optimizer: torch.optim.Optimizer) -> None:
-        """Moves what an optimizer has loaded for parameters on the device. Its counts of steps stay on the host."""
+        """Moves to the device the optimizer state that was loaded for parameters there. Step counts stay on the host.
+        """
         for parameter, state in optimizer.state.items():
             for name, x in state.items():
                 is_on_host = type(x) is torch.Tensor and type(parameter) is DeviceTensor and name != "step"
@@ -128,7 +134,8 @@ class Placement:
                     state[name] = self._moved_state(x)
 
     def _moved_state(self, tensor: torch.Tensor) -> torch.Tensor:
-        """Copies a tensor whose memory is a checkpoint's, as loading it for a GPU does."""
+        """Moves a tensor of an optimizer's state. One that is mapped from a checkpoint is copied, as it is for a GPU.
+        """
         if not tensor.untyped_storage().resizable():
             return self._dispatcher.move(tensor.detach().clone())
         self.promote(tensor)

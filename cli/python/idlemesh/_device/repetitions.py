@@ -15,7 +15,7 @@ from .graphs import Refused, with_seeds
 from .segment import Segment, changed_buffers
 from .tensor import DeviceTensor
 
-_MAX_INLINE = 256  # elements, up to which a constant travels with each run
+_MAX_INLINE = 256  # A constant of up to this many elements is sent again with each run.
 
 Step = Callable[[list[torch.Tensor], list[torch.Tensor]], Sequence[torch.Tensor]]
 """Returns the new state, given the data of one run and the old state."""
@@ -26,7 +26,7 @@ class NotRepeatable(Exception):
 
 
 class Repeater(NamedTuple):
-    """The parts of a session on which steps are repeated."""
+    """The parts of a session that a Repetition needs."""
 
     dispatcher: Dispatcher
     executor: Executor
@@ -69,7 +69,10 @@ class Repetition:
         self._constants = self._move_constants()
 
     def _record(self, step: Step, inputs: Sequence[torch.Tensor]) -> tuple[list[Entry], Sequence[torch.Tensor]]:
-        """Leaves PyTorch's generator as it was, because each run draws its own seeds."""
+        """Calls the step, and returns its queued calls and its results.
+
+        PyTorch's generator is left as it was, because each run draws its own seeds.
+        """
         generator = torch.default_generator
         before = generator.get_state()
         with self._dispatcher.within_model(), self._executor.recording(NotRepeatable("it reads a value")) as entries:
@@ -85,7 +88,7 @@ class Repetition:
         return entries, results
 
     def _move_constants(self) -> list[DeviceTensor]:
-        """Gives the large copies of host tensors a place on the device, and returns the tensors that keep it."""
+        """Uploads the step's large host tensors once, and returns the device tensors that keep them alive."""
         constants = []
         inputs = self._segment.inputs
         for position, buffer in enumerate(inputs):
@@ -114,5 +117,5 @@ def _whole_buffer(tensor: torch.Tensor) -> Buffer:
 
 
 def _draw_seeds(count: int) -> torch.Tensor:
-    """Draws what the dispatcher would for as many random calls."""
+    """Draws the seeds that the dispatcher would draw for this many random calls."""
     return torch.randint(SEED_LIMIT, (count,))

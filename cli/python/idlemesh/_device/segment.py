@@ -14,10 +14,10 @@ from .._capture.placeholder import Layout
 from .._capture.recording import Input, Recording
 from .buffers import Buffer, Entry, Value
 
-_INPUT = -1  # stands for an input in a form
+_INPUT = -1  # This number stands for an input in a segment's form.
 _MAX_REMEMBERED_ENTRIES = 100_000
 
-# With these, map walks a step's calls several times as fast as a comprehension does.
+# With these getters, the built-in map walks a step's calls several times as fast as a comprehension does.
 _signature_of = attrgetter("signature")
 _operands_of = attrgetter("operands")
 _results_of = attrgetter("results")
@@ -52,10 +52,13 @@ def changed_buffers(entries: Sequence[Entry]) -> set[Buffer]:
 
 
 class _Structure:
-    """What segments with the same calls and the same flow of data share. It refers to no buffer."""
+    """The graph that segments with the same calls and the same flow of data share.
+
+    It refers to no buffer, but only to *places*, which are positions in the list of buffers that Structures.of returns.
+    """
 
     def __init__(self, entries: Sequence[Entry], wanted: Collection[Buffer], places: Mapping[Buffer, int]) -> None:
-        """The places say where another segment of this structure has the buffers that correspond to these."""
+        """places has the position of each of these entries' buffers, which holds for any segment of this structure."""
         needed = set(map(id, needed_entries(entries, wanted)))
         self.is_needed = [id(entry) in needed for entry in entries]
         numbering = _Numbering()
@@ -78,9 +81,9 @@ class _Structure:
 
 
 class _Numbering:
-    """Lists the steps of a graph, each of which numbers its results.
+    """Gives a number to each tensor of a graph, and lists the steps that make those tensors.
 
-    A step is an input's layout, or a signature with the numbers of its operands.
+    A step is the layout of an input, or a tuple of a signature and the numbers of its operands.
     """
 
     def __init__(self) -> None:
@@ -91,7 +94,8 @@ class _Numbering:
         self.overwritten: set[int] = set()
         self._count = 0
         self._numbers: dict[Value, int] = {}
-        self._views: dict[tuple[Any, int], int] = {}  # the number of the first result, by the step
+        # This maps the step of a view operator to the number of its first result.
+        self._views: dict[tuple[Any, int], int] = {}
 
     def add(self, position: int, entry: Entry) -> None:
         numbers = self._numbers
@@ -129,11 +133,11 @@ class Structures:
     """Remembers the structures of recent segments, because numbering a step's calls takes as long as queueing them."""
 
     def __init__(self) -> None:
-        self._recent: dict[Hashable, _Structure] = {}  # with the latest last
+        self._recent: dict[Hashable, _Structure] = {}  # The most recently used structure is last.
         self._entries = 0
 
     def of(self, entries: Sequence[Entry], wanted: Collection[Buffer]) -> tuple[_Structure, Sequence[Buffer]]:
-        """Also returns the buffers to which the structure's places refer."""
+        """Returns the structure that computes the wanted buffers, and the buffers to which its places refer."""
         operands = list(chain.from_iterable(map(_operands_of, entries)))
         buffers = list(map(_buffer_of, chain(operands, chain.from_iterable(map(_results_of, entries)))))
         places = dict(zip(buffers, range(len(buffers))))
@@ -165,14 +169,18 @@ class Segment:
         self.scalars: list[float] = list(chain.from_iterable(map(_scalars_of, self.entries)))
         self.seeds = [seed for seed in map(_seed_of, self.entries) if seed is not None]
         self.positions = structure.positions
-        """For each call of the recording, the entry that it is, or that first reads it if it is a view."""
+        """For each call of the recording, the index of its entry.
+
+        A view has the index of the first entry that reads it.
+        """
         self.form = structure.form
-        """Is equal for segments that differ only in their integers, such as their sizes."""
+        """A value that is equal for segments that differ only in their integers, such as their sizes."""
         self.integers: Array = structure.integers
         self.digest = structure.digest
         """A hash of the integers."""
 
     def recording(self) -> Recording:
+        """Returns the segment as a Recording, which the compiler takes just as it takes that of a traced function."""
         recording = Recording(scalars=list(self.scalars))
         layouts = recording.layouts
         scalars = 0

@@ -42,7 +42,7 @@ class Session:
         self, link: Link, precision: Precision = "float32", compare: bool = True, dry_run: bool = False
     ) -> None:
         self.precision: Precision = precision
-        """It may change until the first work is sent."""
+        """The precision of the job. It may change until the first work is sent."""
         self.statistics = Statistics()
         self._link = link
         self._process = os.getpid()
@@ -57,7 +57,7 @@ class Session:
 
     @property
     def on_quote(self) -> Callable[[Quote], None] | None:
-        """Gets the quote of the first optimizer's step, or of the first work if that is an evaluation."""
+        """A function that gets the quote of the first optimizer step, or of the first work if that is an evaluation."""
         return self._outbox.on_quote
 
     @on_quote.setter
@@ -65,6 +65,7 @@ class Session:
         self._outbox.on_quote = function
 
     def open(self) -> None:
+        """Installs the modes, hooks and patches that send the script's models to the device. close removes them."""
         DeviceTensor.backend = self._dispatcher
         self._undo.callback(self._collector.close)
         functions = Functions(self._dispatcher, self._placement)
@@ -191,16 +192,17 @@ class Session:
 
 
 def _enter_without_gradients(_: Any, mode: Any) -> None:
-    """Stands in for inference mode, whose tensors could not be views of the device's."""
+    """Replaces inference mode by no_grad, because an inference tensor could not be a view of a device tensor."""
     mode._plain = torch.set_grad_enabled(torch.is_grad_enabled() and not mode.mode)
 
 
 def _prefer_fused(fused: Any, plain: Any, parameters: list[torch.Tensor], *args: Any, **options: Any) -> Any:
-    """Selects PyTorch's fused implementation of Adam, which has the same arguments, and which is one kernel here."""
+    """Calls PyTorch's fused Adam in place of a plain one where possible, because the mesh has a kernel for it."""
     is_ordinary = not options["differentiable"] and not options["capturable"]
     is_ordinary = is_ordinary and not any(isinstance(options[name], torch.Tensor) for name in ("beta1", "beta2"))
     is_on_device = all(type(x) is DeviceTensor for x in parameters)
     if not is_ordinary or not is_on_device or len(set(map(id, parameters))) < len(parameters):
         return plain(parameters, *args, **options)
-    torch.autograd.graph.increment_version(parameters)  # Autograd then refuses a graph from before the step.
+    # This makes autograd refuse a backward pass through a graph from before the step, as it does locally.
+    torch.autograd.graph.increment_version(parameters)
     return fused(parameters, *args, **options)

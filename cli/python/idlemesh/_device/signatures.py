@@ -1,4 +1,4 @@
-"""Decides once for each signature where its calls run, and identifies it for the lookup of graphs."""
+"""Decides once for each signature where its calls run, and computes the hashes by which graphs are looked up."""
 
 import hashlib
 from collections.abc import Sequence
@@ -17,7 +17,10 @@ from .._format.onnx import type_number
 
 
 class Reinterpreted(NamedTuple):
-    """Marks a view that reads a buffer's bytes as another type. The device stores other bytes, so it cannot do that."""
+    """Marks a view that reads a buffer's bytes as another type.
+
+    The device stores all floats as float32, so it may have other bytes than PyTorch would, and cannot make that view.
+    """
 
     layout: Layout
 
@@ -27,7 +30,7 @@ class Route(Enum):
 
     QUEUE = auto()
     VIEW = auto()  # The call only describes a part of its operand.
-    READ = auto()  # The script gets elements, or shapes that depend on them, so the call waits and runs on the client.
+    READ = auto()  # The call reads elements, or its shapes depend on them, so it waits and runs on the client.
     CLIENT = auto()  # The device cannot run the call, or PyTorch is about to raise an error.
     CONSTANT = auto()  # The result is no tensor, and follows from the layouts.
 
@@ -58,7 +61,7 @@ class DeviceSignature(Signature):
         parts = call.args, call.kwargs, tuple(operands), created
         form = str(call.op), _without_integers(parts, integers)
         self.form = _hash(form)
-        """Is equal for calls that differ only in their integers."""
+        """A hash that is equal for calls that differ only in their integers."""
         self.integers = np.array(integers, np.int64)
         """The sizes, the strides and the other integers of the call and its tensors."""
         self.checksum = _hash((form, integers))
@@ -86,7 +89,10 @@ class DeviceSignature(Signature):
 
 
 def _without_integers(x: Any, integers: list[int]) -> Any:
-    """Moves the integers of nested tuples to a list. Those that number a template's operands and scalars stay."""
+    """Returns nested tuples with each integer replaced by the type int, and appends the integers to a list.
+
+    The integers that merely number a call's tensors and scalars stay.
+    """
     if type(x) is int:
         integers.append(x)
         return int
@@ -96,5 +102,5 @@ def _without_integers(x: Any, integers: list[int]) -> Any:
 
 
 def _hash(x: Any) -> int:
-    """Is the same in every process, unlike Python's hash of a text."""
+    """Returns a hash that is the same in every process, unlike Python's hash of a string."""
     return int.from_bytes(hashlib.sha256(repr(x).encode()).digest()[:7], "little")

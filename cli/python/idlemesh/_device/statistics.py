@@ -14,12 +14,15 @@ class Statistics:
     """The outermost calls of a model without gradients."""
     graphs: int = 0
     waits: Counter[Location] = field(default_factory=Counter)
-    """The round trips for which each line of the script has waited."""
+    """The number of round trips for which each line of the script has waited."""
     client_operators: Counter[str] = field(default_factory=Counter)
     """The calls that have run on the client because the device cannot run them, by their operator."""
 
     def note_client_call(self, name: str, reason: str, size: int, location: Location) -> None:
-        """Counts a call whose operands have a size in bytes. The first call of an operator gets a notice."""
+        """Counts a call that has run on the client, given its operands' bytes.
+
+        An operator's first call prints a notice.
+        """
         self.client_operators[name] += 1
         if self.client_operators[name] == 1:
             say(

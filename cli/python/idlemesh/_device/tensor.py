@@ -27,7 +27,7 @@ class Backend(Protocol):
         """Waits for a tensor, and returns a view of its buffer's mirror, which the caller must not change."""
 
     def lend(self, tensor: "DeviceTensor") -> torch.Tensor:
-        """Is like read, but the result shares every later change with the tensor, in both directions."""
+        """Is like read, but later writes to the result reach the tensor, and writes to the tensor reach the result."""
 
     def move(self, tensor: torch.Tensor) -> "DeviceTensor":
         """Returns a tensor on the device that takes over the memory of one on the host."""
@@ -54,7 +54,7 @@ class DeviceTensor(torch.Tensor):
         return cls.backend.dispatch(op, args, kwargs or {})
 
     def rebind(self, other: "DeviceTensor") -> None:
-        """Makes this object another name for a tensor's elements, and keeps its place in autograd."""
+        """Makes this tensor share another's elements, as an assignment to .data does. Its place in autograd stays."""
         with torch._C.DisableTorchFunction():
             _set_data(self, other)
         self._value = other._value
@@ -103,7 +103,7 @@ class DeviceTensor(torch.Tensor):
         return self.copy_(self.to_host().map_(other.to_host() if isinstance(other, DeviceTensor) else other, function))
 
     def _like(self, host: torch.Tensor) -> torch.Tensor:
-        """Gives a host tensor this one's role in a model."""
+        """Returns a host tensor with this one's requires_grad, and as a Parameter if this is one."""
         if isinstance(self, torch.nn.Parameter):
             return torch.nn.Parameter(host, self.requires_grad)
         return host.requires_grad_(self.requires_grad)

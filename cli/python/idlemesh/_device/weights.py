@@ -16,7 +16,7 @@ _MIN_BYTES = 1 << 16  # A smaller tensor travels with the first step.
 
 
 def write_weights(directory: Path, modules: Sequence[torch.nn.Module], precision: Precision) -> None:
-    """Writes the model for Link.start, and lets the buffers that it holds load their elements from it."""
+    """Writes the modules' large tensors to the directory for Link.start, and makes their buffers load from there."""
     frozen: dict[Buffer, bool] = {}
     for module in modules:
         for tensor in (*module._parameters.values(), *module._buffers.values()):

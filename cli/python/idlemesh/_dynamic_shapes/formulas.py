@@ -16,11 +16,11 @@ Point = tuple[int, ...]
 Basis = tuple[tuple[int, ...], ...]
 """Monomials, each as the exponent of every length."""
 
-TOLERANCE = 1e-9  # of a floating-point formula, relative to its value
+TOLERANCE = 1e-9  # A floating-point formula may have this relative error.
 
 
 class NoFit(Exception):
-    """The structures differ in more than numbers that have formulas."""
+    """The structures differ in a way that no formula of the lengths describes."""
 
 
 def linear_basis(lengths: int) -> Basis:
@@ -71,7 +71,8 @@ def items_of(template: Any) -> Sequence[Any]:
 
 def instance(template: Any, point: Point) -> Any:
     """Returns the structure that a template gives at a point."""
-    values: dict[int, Any] = {}  # by the ID of a part, since equal parts are one object
+    # Equal parts of a template are one object, so each is filled once and cached by its ID.
+    values: dict[int, Any] = {}
 
     def fill(part: Any) -> Any:
         if type(part) not in (Formula, _Varying):
@@ -88,15 +89,22 @@ def _build(kind: Any, items: Iterable[Any]) -> Any:
 
 
 class Fit:
-    """Makes templates from structures at the same points. More points are used than a formula has coefficients."""
+    """Fits formulas to the numbers of structures that were observed at the same points.
+
+    It uses more points than a formula has coefficients, so that a wrong formula is likely to miss one.
+    """
 
     def __init__(self, basis: Basis, candidates: Iterable[Point], required: int = 0) -> None:
-        """Takes the required number of distinct candidates, and then as many as it needs. It may raise NoFit."""
+        """Chooses the points from the candidates, in their order, or raises NoFit if they do not suffice.
+
+        It takes at least the required number, and then as many as determine the coefficients, with one to spare.
+        """
         self.points: list[Point] = []
         self._basis = basis
         # Gauss-Jordan elimination makes each row a unit vector, followed by the weights of the points that give it.
         self._rows: dict[int, list[Fraction]] = {}
-        self._solving: list[int] = []  # the positions of those points
+        # This has the positions in self.points of the points that determine the coefficients.
+        self._solving: list[int] = []
         for point in candidates:
             is_independent = self._eliminate(point)
             has_spare = len(self.points) > len(self._solving) - is_independent
@@ -109,7 +117,7 @@ class Fit:
         self._formulas: dict[tuple[Any, ...], Formula] = {}
 
     def template(self, structures: Sequence[Any]) -> Any:
-        """Returns a structure with formulas in place of the numbers that differ. Its argument follows points."""
+        """Returns a structure with formulas in place of the numbers that differ, given one for each of self.points."""
         first, kind = structures[0], type(structures[0])
         if any(type(other) is not kind for other in structures):
             raise NoFit

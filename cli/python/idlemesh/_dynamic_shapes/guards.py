@@ -1,6 +1,9 @@
 """Notes the tests that Python code makes on the sizes of tensors, such as length % 8 == 0.
 
 A recording holds at other lengths only if each such guard has the same outcome there.
+
+To see the tests, the mode Guarding makes tensors return their varying sizes as the class Size, a subclass of int whose
+operators append a guard whenever their result could decide a branch.
 """
 
 import math
@@ -26,7 +29,11 @@ def _formula_of(number: int) -> Callable[[Point], int]:
 
 
 def _method(function: _Binary, *, is_tracked: bool, guarded: _Binary | None, is_reflected: bool = False) -> _Method:
-    """Returns a binary method of Size. The guarded function of the operands must keep its value at other points."""
+    """Returns a binary method of Size that computes a function of the two operands.
+
+    With is_tracked, an integer result is a Size again. If guarded is given, the method adds a guard that requires
+    guarded(left, right) to keep its present value at other points.
+    """
 
     def method(size: "Size", other: Any) -> Any:
         if not isinstance(other, int):
@@ -59,7 +66,7 @@ def _reflected_test(function: _Binary) -> Any:
 
 
 class Size(int):
-    """An integer that knows its value at other points."""
+    """A size that varies: an int with a formula for its value at other points, and a list for the guards on it."""
 
     formula: Callable[[Point], int]
     guards: list[Guard]
@@ -96,7 +103,7 @@ class Size(int):
         return bool(self != 0)
 
     def __int__(self) -> int:
-        """Returns a number that nothing follows any longer, and so must be the same at other points."""
+        """Returns a plain int. Its uses cannot be followed, so a guard requires the size to keep this value."""
         value = int.__int__(self)
         self.guards.append(lambda point: self.formula(point) == value)
         return value
@@ -119,7 +126,8 @@ class Guarding(TorchFunctionMode):
     """Makes tensors return each size that varies as a Size."""
 
     def __init__(self, point: Point, shape_of: Callable[[Tensor], Shape | None], guards: list[Guard]) -> None:
-        """The function returns None for a shape that is the same at every point. Guards are added to the list."""
+        """shape_of gives the formulas of a tensor's shape, or None if that never varies. New guards go into the list.
+        """
         super().__init__()
         self._point, self._shape_of, self._guards = point, shape_of, guards
         self._readers: dict[Any, Callable[..., Any]] = {
@@ -131,7 +139,8 @@ class Guarding(TorchFunctionMode):
         }
 
     def ignore_len(self) -> None:
-        """Lets len return a size without a guard, so that only recordings at other sizes can show its effect."""
+        """Lets len(tensor) return a plain int without a guard. Only recordings at other sizes then show how it is used.
+        """
         del self._readers[Tensor.__len__]
 
     def around(self, function: Function) -> Function:

@@ -1,8 +1,9 @@
-"""Fits patterns to recordings at a few lengths, and finds the lengths for which they stand.
+"""Fits patterns to recordings at a few lengths, and finds the other lengths at which those patterns hold.
 
-A dynamic recording covers a batch only if recordings at both longer and shorter lengths agree with it, and if one of
-those has guards that hold for the batch. PyTorch's own decisions, such as where a slice ends, change at most once
-between two lengths, and the guards stand for the decisions of Python code.
+A dynamic recording *covers* a batch only if two conditions hold. Recordings at both longer and shorter lengths must
+agree with its pattern, and the shape guards of one probe must hold for the batch. The first condition catches PyTorch's
+own decisions, such as where a slice ends, which change at most once between two lengths. The second catches the
+decisions of Python code.
 """
 
 import math
@@ -27,7 +28,9 @@ Sizes = tuple[int, ...]
 _Scalars = TypeVar("_Scalars", Array, list[float])
 
 MIN_LENGTH = 3  # PyTorch treats an axis of one element specially, and a length is often used less one.
-_MIN_VALUES = 3  # that a size must have had to be a length; a loader's last batch gives a second one
+# A size counts as a length once it has had this many values. Two would not do, because a loader's last batch is often
+# smaller.
+_MIN_VALUES = 3
 _MAX_LENGTHS = 3
 _MAX_EXAMPLES = 40
 _MAX_FAILED_PROBES = 16
@@ -53,7 +56,10 @@ class Example:
 
 @dataclass(frozen=True)
 class Axes:
-    """Describes each size of a batch as a length plus an offset, or as only the offset."""
+    """Says how each size of a batch follows from the lengths.
+
+    Size i is point[lengths[i]] + offsets[i], or only offsets[i] if lengths[i] is None.
+    """
 
     lengths: tuple[int | None, ...]
     offsets: tuple[int, ...]
@@ -61,7 +67,9 @@ class Axes:
     @staticmethod
     def of(examples: Sequence[Sizes]) -> "Axes":
         """Finds the lengths among some sizes. The other sizes are those of the first example."""
-        numbers: dict[Sizes, tuple[int, int]] = {}  # a length and its first value, by the changes from that value
+        # Sizes that change by the same amounts share a length. This maps those amounts to the length's number and its
+        # first value.
+        numbers: dict[Sizes, tuple[int, int]] = {}
         lengths: list[int | None] = []
         offsets = []
         for values in zip(*examples):
@@ -122,7 +130,10 @@ class Pattern(RecordingTemplate):
 
 
 def _fit_pattern(examples: Sequence[Example]) -> tuple[Pattern, Fit, dict[Point, Example]]:
-    """Returns the pattern of the first examples that suffice, with its fit and the examples by their lengths."""
+    """Fits a pattern to as many of the first examples as it needs, or raises NoFit.
+
+    It returns the pattern, the fit, and the examples by their points.
+    """
     axes = Axes.of([example.sizes for example in examples])
     points = ((axes.point_of(example.sizes), example) for example in examples)
     by_point = {point: example for point, example in points if point is not None}
@@ -140,11 +151,13 @@ class Patterns:
     """
 
     def __init__(self) -> None:
-        self._patterns: dict[Hashable, list[Pattern]] = defaultdict(list)  # by kind, with the oldest first
+        # Each list has the patterns of one Example.kind, with the oldest first.
+        self._patterns: dict[Hashable, list[Pattern]] = defaultdict(list)
         self._examples: dict[Hashable, list[Example]] = defaultdict(list)  # by kind, with the latest first
 
     def find(self, example: Example) -> tuple[Pattern, Point] | None:
-        """Returns the pattern that gives a recording, and its lengths. Later patterns do not change the answer."""
+        """Returns the oldest pattern that describes a recording, with the recording's point, or None if there is none.
+        """
         for pattern in self._patterns[example.kind()]:
             point = pattern.axes.point_of(example.sizes)
             if point is not None and pattern.matches(example.recording, point):
@@ -168,10 +181,10 @@ Probe = Callable[[Batch, Callable[[Recorder], Guarding]], Example | None]
 
 
 class DynamicRecording:
-    """Stands for a step's recordings at all lengths where it makes the same calls."""
+    """A pattern for a step's recordings, with what probes have shown about the lengths at which it holds."""
 
     def __init__(self, examples: Sequence[Example]) -> None:
-        """Uses the first examples that suffice, or raises NoFit."""
+        """Fits the pattern to as many of the first examples as it needs, or raises NoFit."""
         self.pattern, fit, by_point = _fit_pattern(examples)
         self._scalars = items_of(fit.template([by_point[point].scalars() for point in fit.points]))
         self._formulas = [(i, x) for i, x in enumerate(self._scalars) if isinstance(x, Formula)]
@@ -188,12 +201,14 @@ class DynamicRecording:
         return result
 
     def predicts(self, example: Example, point: Point) -> bool:
+        """Reports whether a recorded example is what the formulas give at a point."""
         if example.behaviour != self._behaviour or not self.pattern.matches(example.recording, point):
             return False
         scalars = [x.at(point) if isinstance(x, Formula) else x for x in self._scalars]
         return bool(np.allclose(scalars, example.scalars(), TOLERANCE, 0, equal_nan=True))
 
     def covers(self, point: Point) -> bool:
+        """Reports whether the pattern is known to hold at a point, so that the step need not be recorded there."""
         is_between = self._has_longer(point) and self._has_shorter(point)
         return is_between and any(hold(guards, point) for guards in self._guards)
 
@@ -218,7 +233,8 @@ class DynamicRecording:
         self._probe(point, batch, probe)
 
     def drop_guards(self) -> bool:
-        """Requires a new probe before any point is covered, and reports whether there were guards."""
+        """Forgets the shape guards, so that no point is covered before a new probe. It reports whether there were any.
+        """
         guards, self._guards = self._guards, []
         return bool(guards)
 
@@ -234,9 +250,10 @@ class DynamicRecording:
         return is_too_long or any(_is_within(point, other) and not self._has_shorter(other) for other in self._failed)
 
     def _longer(self, point: Point) -> Point:
-        """Returns twice the point, or half the way to a failed probe.
+        """Returns the point for a probe at longer lengths: twice the given one, or half the way to a failed probe.
 
-        No period fits between it and all agreeing points, since padding to a multiple would then look like a formula.
+        Code that pads to a multiple of 8 looks like a formula if all probed lengths differ by multiples of 8. Each
+        length is therefore raised until its distances from the agreeing points have no common divisor.
         """
         longer = [2 * length for length in point]
         for failed in self._failed:
@@ -318,7 +335,10 @@ class DynamicRecordings:
         }
 
     def doubt(self) -> None:
-        """Drops all shape guards, since the code may now decide otherwise, and the recordings that had none."""
+        """Drops all shape guards, because other code of the user has run and the step may now branch differently.
+
+        A dynamic recording that no probe had confirmed is dropped entirely.
+        """
         self._dynamic = [dynamic for dynamic in self._dynamic if dynamic.drop_guards()]
         self._specializations = {}
         self._failed_probes = 0

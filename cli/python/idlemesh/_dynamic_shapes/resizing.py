@@ -1,6 +1,8 @@
 """Merges the graphs of a pattern's lengths into one, whose nodes take their sizes from a table or from formulas.
 
-See gpu/internal/runner/ops/resized.go for the runner's side.
+A lowered graph has its sizes in the attributes of its nodes. Graphs that are lowered at a few points show which
+attributes vary, and the merged graph gets those at run time. See gpu/internal/runner/ops/resized.go for the runner's
+side.
 """
 
 import functools
@@ -28,7 +30,7 @@ class Resizer:
     lower: Callable[[Point], GraphModule]
     encode: Callable[[GraphModule], Encoded]
     cheap: Sequence[Point]
-    """The points at which lowering takes no time."""
+    """The points whose graphs the caller has lowered already."""
     _graphs: dict[Point, GraphModule] = field(default_factory=dict)
 
     def merge(self, points: Sequence[Point]) -> Iterator[tuple[Sequence[Point], Encoded]]:
@@ -47,7 +49,7 @@ class Resizer:
         yield points, encoded
 
     def merge_by_formulas(self, points: Sequence[Point], lengths: Sequence[str]) -> Encoded:
-        """Returns one graph that computes its sizes from the values with the given names, or raises NoFit.
+        """Returns one graph that computes its sizes from the named values, which are the lengths, or raises NoFit.
 
         The points must be sorted by their size, and include the extremes.
         """
@@ -79,7 +81,7 @@ class Resizer:
         return Fit(basis, candidates, required=len(set(extremes)))
 
     def _encode_alike(self, points: Sequence[Point]) -> list[Encoded]:
-        """Encodes graphs with the same operators fused, as suits the first."""
+        """Encodes the graph at each point. All get the fusions that suit the first, so that their nodes correspond."""
         for point in points:
             if point not in self._graphs:
                 self._graphs[point] = self.lower(point)
@@ -87,7 +89,8 @@ class Resizer:
         if len(set(map(len, nodes))) > 1:
             raise NoFit
         for alike in zip(*nodes):
-            # The numbers of a fused chain are part of its text, where no table reaches.
+            # The numbers of fused elementwise operators are part of the kernel's program, which cannot be resized.
+            # Operators whose numbers vary must therefore stay unfused.
             fuses = is_worth_fusing(alike[0]) and all(_numbers(node) == _numbers(alike[0]) for node in alike[1:])
             for node in alike:
                 node.meta[FUSES] = fuses
@@ -99,7 +102,10 @@ def _numbers(node: Node) -> list[str]:
 
 
 _Source = Callable[[str, Formula | Sequence[Formula], Any], list[onnx.Node]]
-"""Returns the nodes that give a name the current value of one formula or of several, in a type of NumPy."""
+"""Is given a name, one formula or several, and a NumPy type.
+
+It returns the nodes that compute the formulas at the current lengths, as a value with that name and type.
+"""
 
 
 def _each(formulas: Formula | Sequence[Formula], value: Callable[[Formula], Any]) -> Any:
@@ -109,7 +115,7 @@ def _each(formulas: Formula | Sequence[Formula], value: Callable[[Formula], Any]
 def _look_up(
     program: Program, points: Sequence[Point], name: str, formulas: Formula | Sequence[Formula], dtype: Any
 ) -> list[onnx.Node]:
-    """Is the source that has a table with a row for each point."""
+    """Implements _Source with a table that has a row for each point."""
     table = np.array([_each(formulas, functools.partial(Formula.at, point=point)) for point in points], dtype)
     return [onnx.node("Gather", [program.constants.add(name + " table", table), ROW], [name])]
 
@@ -117,7 +123,7 @@ def _look_up(
 def _evaluate(
     program: Program, lengths: Sequence[str], name: str, formulas: Formula | Sequence[Formula], dtype: Any
 ) -> list[onnx.Node]:
-    """Is the source that adds up the terms of the formulas."""
+    """Implements _Source with nodes that evaluate the polynomials."""
     nodes: list[onnx.Node] = []
 
     def add(op: str, *inputs: str, **attributes: Any) -> str:
@@ -143,7 +149,7 @@ class _Merger:
 
     def __init__(self, program: Program, fit: Fit, source: _Source) -> None:
         self._constants, self._prefix, self._fit, self._source = program.constants, program.prefix, fit, source
-        self._sizes: dict[Formula, int] = {}  # the position of each in the vector of sizes
+        self._sizes: dict[Formula, int] = {}  # This has each formula's position in the graph's vector of sizes.
         self._operands: dict[tuple[type, Formula], str] = {}
 
     def merge(self, graphs: Sequence[Encoded]) -> Encoded:

@@ -20,8 +20,9 @@ INT8_ADVICE = (
 _BLOCK = np.dtype([("scale", "<f2"), ("integers", "i1", 32)])
 _UNIT = 64  # The runner needs an even number of blocks.
 _MIN_ELEMENTS = 1 << 16  # A smaller weight, such as a frozen adapter, saves too little to pay for its rounding.
-_MAGNITUDES = (2.0**-10, 2.0**22)  # of the largest element, between which a float16 scale is precise and finite
-_CHUNK_BLOCKS = 1 << 12  # that are converted at a time, so that they stay in the cache
+# A weight's largest magnitude must lie between these bounds, so that a float16 scale is precise and finite.
+_MAGNITUDES = (2.0**-10, 2.0**22)
+_CHUNK_BLOCKS = 1 << 12  # This many blocks are converted at a time, so that they stay in the CPU's cache.
 
 
 def runner_arguments(precision: str) -> list[str]:

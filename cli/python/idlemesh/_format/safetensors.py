@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, NamedTuple
 ELEMENT_BYTES = {"F32": 4, "F16": 2, "BF16": 2}
 _LENGTH_BYTES = 8
 _MAX_HEADER_BYTES = 16 << 20
-_MAX_FILES = 1024  # for each model
+_MAX_FILES = 1024  # At most this many files are considered for one model.
 _REPOSITORY = re.compile(r"(\w[\w.-]*/)?\w[\w.-]*")
 # huggingface_hub keeps a file as blobs/HASH, with a link to it in the snapshot of each commit.
 _IN_SNAPSHOT = re.compile(r".*/models--([^/]+)/snapshots/([0-9a-f]{40})/(.+)")

@@ -30,11 +30,11 @@ from .contract import (
 _EXTENT = np.dtype([(name, "<" + code) for name, code in zip(Extent._fields, EXTENT.format[1:], strict=True)])
 _MIN_ROW_BYTES = 4 * _EXTENT.itemsize  # A shorter row is stored with its sample, since sharing it would save little.
 _MAX_INDEXED_ROWS = 1 << 23  # Each takes about 100 bytes of memory.
-_PROBES = 64  # elements of a row from which its key is made
+_PROBES = 64  # A row's key is made from this many of its elements.
 # These fractions of a row's length are multiples of the golden ratio, so they follow no period of an image.
 _PROBED_AT = np.arange(_PROBES) * (math.sqrt(5) - 1) / 2 % 1
 _KEY_FACTORS = np.random.default_rng(0).integers(1 << 63, size=_PROBES, dtype=np.uint64) * np.uint64(2) + np.uint64(1)
-_LENGTH_STEP = 32  # elements
+_LENGTH_STEP = 32  # A key depends on a long row's length only in steps of this many elements.
 _UNKNOWN = -1
 
 
@@ -50,7 +50,7 @@ class SampleTable:
         self.rows = self.inputs[ROWS_FILE]
         self._rows = _Rows(self.rows)
         self._first_pass = (directory / "batches").open("w+b")
-        self._lengths = packed("Q")  # of the records in that file
+        self._lengths = packed("Q")  # This has the length of each record in that file.
 
     def __len__(self) -> int:
         return len(self._lengths)
@@ -110,7 +110,7 @@ class _Rows:
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("w+b")
-        self._mapped: mmap.mmap | bytes = b""  # the start of the file
+        self._mapped: mmap.mmap | bytes = b""  # This maps the start of the file.
         self.size = 0
         self._offsets: dict[int | bytes, int] = {}
 

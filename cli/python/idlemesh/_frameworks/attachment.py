@@ -14,7 +14,7 @@ from .._remote.link import Usage
 if TYPE_CHECKING:
     from .._device.statistics import Statistics
 
-_NAMED_WAITS = 3  # lines in the summary
+_NAMED_WAITS = 3  # The summary names this many of the lines at which the script has waited.
 
 
 @dataclass

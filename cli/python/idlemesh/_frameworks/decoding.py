@@ -27,9 +27,13 @@ FAMILIES = (
     *("phi3", "qwen2", "qwen3", "smollm3", "stablelm", "starcoder2"),
 )
 
-_TOKENS_PER_WAIT = 8  # A long text waits less often, so that it overshoots its end by the same share.
-_CAPACITY_UNIT = 64  # tokens; prompts of several lengths then share the decoding step's graph
-_FIRST_ROOM = 256  # new tokens, for which the first KV cache has room at least
+# The loop generates at least this many tokens before it waits to see whether all texts have ended. A long text waits
+# less often, so that it overshoots its end by about the same share.
+_TOKENS_PER_WAIT = 8
+# The KV cache's capacity is rounded up to a multiple of this many tokens, so that prompts of several lengths share the
+# decoding step's graph.
+_CAPACITY_UNIT = 64
+_FIRST_ROOM = 256  # The first KV cache has room for at least this many new tokens.
 
 
 def try_on_device(session: Session, model: Any, prompt: Tensor, arguments: Mapping[str, Any]) -> Tensor | None:
@@ -55,7 +59,10 @@ def try_on_device(session: Session, model: Any, prompt: Tensor, arguments: Mappi
 
 
 def _is_suitable(model: Any, arguments: Mapping[str, Any]) -> bool:
-    """Reports whether the steps can stand for the loop. Code of the user's within the model's call is found later."""
+    """Reports whether the fixed-shape steps can replace transformers' loop for this model and these arguments.
+
+    User code within the model's forward pass, such as a hook, is found only later, by without_user_code.
+    """
     if model.config.model_type not in FAMILIES or not arguments.get("use_cache"):
         return False
     wrapper = getattr(model.prepare_inputs_for_generation, "__self__", model)  # peft substitutes its own method.

@@ -91,7 +91,10 @@ class Driver:
 
     @contextmanager
     def training(self, steps_left: StepsLeft, has_checkpoint: bool) -> Iterator[None]:
-        """Surrounds a framework's training. One that starts from a checkpoint repeats no step of an earlier run."""
+        """Opens a session for a framework's training, and scales the first step's quote by the number of steps left.
+
+        If the framework starts from a checkpoint of its own, no step of an earlier run is replayed.
+        """
         from torch.optim.optimizer import register_optimizer_step_pre_hook
 
         if has_checkpoint:
@@ -118,7 +121,7 @@ class Driver:
             say(f"idlemesh: {text}")
 
     def use_int8(self) -> None:
-        """Stands in for a base model in 4 or 8 bits. A run's precision is fixed once it has a job."""
+        """Switches the run to int8, in place of a model in 4 or 8 bits. That is possible only before the first job."""
         attachment = self.attachment
         if attachment.jobs and attachment.precision != "int8":
             self.notify("the model is not quantized, because the run has begun in float32; pass --precision int8")

@@ -1,7 +1,8 @@
-"""Gives a model of transformers SDPA in place of flash attention, and keeps packed texts apart as that does.
+"""Gives a model of transformers SDPA in place of flash attention, and keeps packed texts apart.
 
-Flash attention finds the texts of a row in its position_ids or its cu_seq_lens_q. The masks that transformers makes for
-SDPA separate them only in a decoder that has neither a KV cache nor a padding mask.
+A trainer may pack several texts into one row. Flash attention finds their bounds in position_ids or cu_seq_lens_q. The
+masks that transformers makes for SDPA separate them only in a decoder that has neither a KV cache nor a padding mask,
+so this module adds a mask that does.
 """
 
 from collections.abc import Callable
@@ -25,9 +26,11 @@ def replace_in(module: Any) -> None:
         if "flash" not in str(attn_implementation):
             return original(model, attn_implementation, *args, **kwargs)
         functions["sdpa"] = attend
-        has_softcap = getattr(model.config, "attn_logit_softcapping", None) is not None  # SDPA lacks that.
+        has_softcap = getattr(model.config, "attn_logit_softcapping", None) is not None  # SDPA cannot cap its logits.
         chosen = original(model, "eager" if has_softcap else None, *args, **kwargs)
-        if chosen == "eager":  # Each model has an eager attention of its own, which has to rely on those masks.
+        # Eager attention is defined by each model, so it must rely on transformers' masks, which separate texts only
+        # without a KV cache.
+        if chosen == "eager":
             model.config.use_cache = False
         return chosen
 

@@ -15,7 +15,8 @@ GENERATION = "transformers.generation.utils"
 
 def patch_generation(open_session: Callable[[], "Session | None"], module: Any, undo: ExitStack | None = None) -> None:
     """Tries the device's loop for greedy search and sampling. Everything before and after the loop stays as it is."""
-    own_caches: weakref.WeakSet[Any] = weakref.WeakSet()  # The script cannot look into these after the loop.
+    # generate has created these caches itself, so the script cannot look into them after the loop.
+    own_caches: weakref.WeakSet[Any] = weakref.WeakSet()
 
     def caches_in(inputs: dict[str, Any]) -> set[Any]:
         return {x for x in inputs.values() if type(x) is module.DynamicCache}

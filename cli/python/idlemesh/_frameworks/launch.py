@@ -84,7 +84,10 @@ def _fail(error: Error) -> int:
 
 
 def _guard_job(is_dry_run: bool, has_budget: bool, options: Mapping[str, Any]) -> None:
-    """Covers the script's own calls, such as generate. The run's jobs have a limit, and a dry run submits none."""
+    """Checks a job that the script submits itself, as by calling generate.
+
+    A dry run must submit none, and the launcher's budget does not cover such a job.
+    """
     if is_dry_run:
         say("idlemesh: the dry run ends here, because the script would submit a job of its own")
         raise SystemExit(0)
@@ -93,7 +96,7 @@ def _guard_job(is_dry_run: bool, has_budget: bool, options: Mapping[str, Any]) -
 
 
 def _run(script: str, driver: Driver) -> None:
-    """Also seeds the generators from the run's ID, so that a script without a seed can be continued."""
+    """Runs the script. The random generators are seeded from the run's ID, so that it can be continued unseeded."""
     attachment = driver.attachment
     seed = zlib.crc32(attachment.id.encode())
     random.seed(seed)

@@ -9,7 +9,7 @@ from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .driver import Driver
 
-_CHECKPOINT_POSITION = 4  # of ckpt_path among the arguments of fit
+_CHECKPOINT_POSITION = 4  # This is the position of ckpt_path among the arguments of fit.
 
 
 def patch_trainer(driver: Driver, module: Any) -> None:
@@ -47,7 +47,10 @@ def connect(driver: Driver, trainer: Any) -> None:
 
 
 def _steps_left(trainer: Any) -> int | None:
-    """Returns None for several optimizers too, because the quote covers only the step of the first."""
+    """Returns the number of optimizer steps left, or None if that is unknown.
+
+    It returns None for several optimizers too, because the quote covers only the step of the first.
+    """
     total = trainer.estimated_stepping_batches
     if not 0 < total < math.inf or len(trainer.optimizers) > 1:
         return None

@@ -162,7 +162,7 @@ def _by_caller(users: Any, libraries: Any) -> Callable[..., Any]:
 
 
 def _set_rng_state(new_state: torch.Tensor | None, device: Any = None) -> None:
-    """Ignores a state that a real GPU has saved."""
+    """Sets the CPU's generator in place of CUDA's. It ignores a state that a real GPU has saved."""
     if new_state is not None and new_state.shape == torch.get_rng_state().shape:
         torch.set_rng_state(new_state)
 
@@ -173,7 +173,7 @@ def _without_scaling(initialize: Callable[..., None], scaler: Any, /, *args: Any
 
 
 def _step_if_finite(step: Callable[..., Any], scaler: Any, /, optimizer: Any, *args: Any, **kwargs: Any) -> Any:
-    """Skips a step with an infinite or NaN gradient, as a scaler that works does. Like that one, it waits."""
+    """Skips a step with an infinite or NaN gradient, as an enabled GradScaler does. That waits for the device."""
     gradients = [x.grad for group in optimizer.param_groups for x in group["params"] if x.grad is not None]
     if gradients and getattr(scaler, "_skips_steps", False):
         with torch.no_grad():

@@ -10,12 +10,15 @@ from .._base.progress import say
 from .._base.source import PACKAGE, callers, describe, here
 from .attachment import Attachment
 
-_NOTHING_TO_QUOTE = 2  # the exit code for invalid input
+_NOTHING_TO_QUOTE = 2  # This is meshctl's exit code for invalid input.
 _TRACING = os.path.join(PACKAGE, "_training", "")
 
 
 def watch(attachment: Attachment) -> None:
-    """Looks at the script's first backward pass. A dry run ends at a local one, before it overwrites a result."""
+    """Prints a notice if the script's first backward pass runs on this machine and not on the mesh.
+
+    A dry run ends there, because it would otherwise train locally and could overwrite the script's results.
+    """
     import torch
 
     from .._device.tensor import DeviceTensor

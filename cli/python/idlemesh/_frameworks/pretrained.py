@@ -19,7 +19,7 @@ class Loading:
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
-        self._in_int8 = weakref.WeakSet[Any]()  # the models that the script believes to be quantized
+        self._in_int8 = weakref.WeakSet[Any]()  # The script believes these models to be quantized.
 
     def patch_models(self, module: Any) -> None:
         from . import flash_attention
@@ -55,7 +55,10 @@ class Loading:
         return False
 
     def patch_peft(self, module: Any) -> None:
-        """Keeps peft from converting the whole model to float32. It would have converted only the few plain weights."""
+        """Keeps prepare_model_for_kbit_training from converting a whole model to float32.
+
+        In a model that really was quantized, it would convert only the few weights that are not.
+        """
 
         def prepare(original: Callable[..., Any], /, model: Any, *args: Any, **kwargs: Any) -> Any:
             return model.requires_grad_(False) if model in self._in_int8 else original(model, *args, **kwargs)
@@ -64,7 +67,7 @@ class Loading:
 
 
 def _quantizes(setting: Any) -> bool:
-    """Reports False for a BitsAndBytesConfig that asks for neither 4 nor 8 bits."""
+    """Reports whether an argument asks for quantization. A BitsAndBytesConfig may ask for neither 4 nor 8 bits."""
     if hasattr(setting, "load_in_4bit"):
         return bool(setting.load_in_4bit or setting.load_in_8bit)
     return setting is not None and setting is not False

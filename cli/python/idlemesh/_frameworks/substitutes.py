@@ -53,7 +53,7 @@ def _refuse(optimizer: Any, *_: Any, **__: Any) -> None:
 
 
 def patch_liger(driver: Driver, module: Any) -> None:
-    """Makes the functions do nothing with which Liger replaces the layers of transformers."""
+    """Turns off the functions with which Liger replaces the layers of transformers."""
 
     def notify(_original: Callable[..., Any], /, *_: Any, **__: Any) -> None:
         driver.notify(LIGER_NOTICE)

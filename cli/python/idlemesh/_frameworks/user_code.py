@@ -11,11 +11,11 @@ from typing import Any
 
 from .._base.source import callers, is_users
 
-_GENERATED = "<string>"  # the file name of the methods that dataclasses and named tuples get
+_GENERATED = "<string>"  # The generated methods of dataclasses and named tuples have this file name.
 
 
 class UserCodeReached(BaseException):
-    """Ends a block instead of a call of the user's code. It is no Exception, so that no library handles it."""
+    """Is raised in place of a call of the user's code. It is no Exception, so that no library handles it."""
 
 
 def is_users_function(function: Any) -> bool:

@@ -13,7 +13,7 @@ from .._base.tree import is_pipeline
 from .._base.versions import check_torch
 from .._format.precision import Precision, runner_arguments
 
-_DESCRIPTION = "idlemesh.json"  # see gpu/model/pipeline/export.go
+_DESCRIPTION = "idlemesh.json"  # gpu/model/pipeline/export.go reads this file.
 _FORMAT = 1
 _WEIGHTS = "model.onnx.data"
 

@@ -35,7 +35,8 @@ if TYPE_CHECKING:
 _TASK_BATCHES = 1024
 _JOB_BYTES = 512 << 20
 _JOB_OUTPUT_BYTES = 256 << 20
-_ASSUMED_OUTPUT_BYTES = 8 << 20  # for a batch of an ONNX file, until a result has come back
+# Until a result has come back, a batch of an ONNX file is assumed to give this many bytes.
+_ASSUMED_OUTPUT_BYTES = 8 << 20
 _JOBS_IN_FLIGHT = 2
 
 
@@ -60,7 +61,7 @@ class ModelFactory:
     """Takes the place of a user's model for callers that bring their own Model."""
 
     create: Callable[[Path, bool, Precision, bool], Model]
-    """Gets a directory, and the arguments compare, precision and trace_every_step."""
+    """A function that makes the Model from a directory and the arguments compare, precision and trace_every_step."""
 
 
 class _ONNXModel:
@@ -111,7 +112,7 @@ def _average(whole: Quote, count: int, **unit: Any) -> Quote:
 
 
 def _parts(convert: Callable[[Path], Model], batches: Iterator[Any], directory: Path, shards: int) -> Iterator[_Part]:
-    """Cuts a stream into jobs. The files of each last until the next is requested."""
+    """Cuts a stream of batches into jobs. The files of each job last until the next job is requested."""
     directory.mkdir()
     model = convert(directory)
     while True:

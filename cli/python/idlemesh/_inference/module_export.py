@@ -1,8 +1,8 @@
 """Writes a module as a graph with named inputs and outputs, whose batch size and lengths stay variable.
 
-Each variable size is a length of a dynamic recording, whose graph holds within a range. PyTorch makes other calls
-just outside that range: for an axis of one element, and for a slice that takes a whole table of positions. Those edges
-have graphs of their own.
+Each variable size is a length of a dynamic recording, whose graph holds within a range of that length. PyTorch makes
+other calls just outside that range: for an axis of one element, and for a slice that takes a whole table of positions.
+Such a value is called an *edge*, and gets a graph of its own. A length that is not at an edge is *free*.
 """
 
 import inspect
@@ -39,8 +39,9 @@ from .._lower.encode import Encoded
 from .traced_model import call_module, check_inference, check_results
 
 _MAX_BATCH, _MAX_LENGTH = 1024, 8192
-_MAX_ELEMENTS = 1 << 26  # of the largest input, at the largest batch size and the length of the example
-_GRID = 4  # values of each length, among which the formulas are fitted
+# The batch size is limited so that the largest input has at most this many elements at the example's lengths.
+_MAX_ELEMENTS = 1 << 26
+_GRID = 4  # The formulas are fitted among this many values of each length.
 
 Range = tuple[int, int]
 """The least and the greatest value of a length."""
@@ -54,10 +55,10 @@ class _Variant:
 
     edges: Edges
     dynamic: DynamicRecording | None
-    """Is None if no length is free."""
+    """The dynamic recording over the free lengths, or None if no length is free."""
     base: Point
     recording: Recording
-    """Was made at base, which has the values of the free lengths."""
+    """The recording at the point base, which has a value for each free length."""
 
     @property
     def free(self) -> list[int]:
@@ -74,7 +75,7 @@ class ModuleExport:
         self._state = State({"": model})
         self._tracer = Tracer(self._state)
         self._program = Program(directory, self._state.variables, precision, selector=[], data_file=data_file)
-        self._structure = flatten(None)[1]  # of the last call's result
+        self._structure = flatten(None)[1]  # This is the structure of the last call's result.
         self._bar = progress_bar(True, desc="tracing", unit="shape", leave=False)
         self._batch: Batch
         self._axes: Axes

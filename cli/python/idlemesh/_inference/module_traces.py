@@ -25,7 +25,9 @@ from .._traces.guards import Frame, Guards
 from .._traces.outline import Outline
 from .weights import Stamp
 
-_MAX_VERSIONS = 16  # that confirmed traces refer to; each holds a snapshot of the module
+# The cache is cleared once its confirmed traces refer to more versions than this, because each holds a snapshot of the
+# module.
+_MAX_VERSIONS = 16
 
 T = TypeVar("T")
 
@@ -36,7 +38,10 @@ class Recorded(NamedTuple):
     recording: Recording
     structure: Structure
     redo: Callable[[], None] | None = None
-    """Makes the call's changes to Python objects again, if later calls must see them. Such a call is never skipped."""
+    """A function that repeats the call's changes to Python objects, or None if later calls need not see any.
+
+    A call that has such a function is impure, and is recorded every time.
+    """
 
     def contents(self) -> Hashable:
         """Returns a value that is equal for calls that do the same."""
@@ -95,7 +100,10 @@ class ModuleTraces(Generic[T]):
         self._calls = 0
 
     def get(self, function: Hashable, batch: Batch, record: Record, convert: Callable[[Recorded], T]) -> T:
-        """Returns the converted trace of a call. The function identifies what record does besides taking the batch."""
+        """Returns what convert has made of a call's trace. It records the call unless a confirmed trace holds.
+
+        function is a key for everything but the batch on which the result of record depends.
+        """
         self._follow_changes()
         self._calls += 1
         frame = Frame(function, batch, self._version.snapshot, self._version.fingerprint)
@@ -133,7 +141,10 @@ class ModuleTraces(Generic[T]):
         return trace
 
     def _follow_changes(self) -> None:
-        """Looks at the module again if it has changed. The traces of earlier weights cannot come back into use."""
+        """Takes a new version of the module if it has changed.
+
+        If its weights have changed, no earlier trace can be used again, so the cache is audited and cleared.
+        """
         if self._version.is_current():
             return
         before, self._version = self._version, _Version(self._state)
@@ -143,7 +154,10 @@ class ModuleTraces(Generic[T]):
             self._confirmed_versions.clear()
 
     def _retrace(self, version: _Version, record: Record, original: Recording, batch: Batch) -> Outline | None:
-        """Records a call with the objects that it had. It returns None if a tensor's change in place prevents that."""
+        """Records a call again for an audit, with the module's objects as they were at an earlier version.
+
+        Weights that were changed in place cannot be restored. It returns None if that could explain a difference.
+        """
         with self._returned_to(version):
             if version.has_its_weights():
                 return record(batch).outline()
@@ -158,7 +172,8 @@ class ModuleTraces(Generic[T]):
         if version.snapshot.is_current():
             yield
             return
-        # The user may still have objects that the module no longer leads to.
+        # The old version may have objects that the module no longer leads to, but that the user still holds. They must
+        # get their present members back too.
         present = _Version(State({str(key): x for key, (_, x) in version.snapshot.objects.items()}))
         try:
             version.restore()
@@ -168,6 +183,7 @@ class ModuleTraces(Generic[T]):
 
 
 def _has_same_tensors(a: Recording, b: Recording) -> bool:
-    """Reports whether Python has seen the same of the weights in two recordings."""
+    """Reports whether two recordings have the same layouts of weights, and Python has read the same elements in them.
+    """
     layouts = {x.key: x.layout for x in a.inputs if x.source == "variable"}
     return a.reads == b.reads and all(layouts.get(x.key, x.layout) == x.layout for x in b.inputs)

@@ -62,9 +62,9 @@ class TracedModel:
         self._traces = ModuleTraces[_Result]("the module", self._state, trace_every_step)
         self._by_graph: dict[Hashable, _Result] = {}
         self._last = Recording()
-        self._structure = flatten(None)[1]  # of the last call's result
-        self._stores_tensors = False  # whether the last recorded call has stored a tensor in the module
-        self._irreversible: list[str] = []  # the opaque objects that it has changed
+        self._structure = flatten(None)[1]  # This is the structure of the last call's result.
+        self._stores_tensors = False  # This is true if the last recorded call has stored a tensor in the module.
+        self._irreversible: list[str] = []  # The last recorded call has changed these opaque objects.
         self._seed, self._count = int(torch.randint(2**31, ())), 0
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
@@ -109,7 +109,8 @@ class TracedModel:
             self._check(recording, self._structure)
             self._stores_tensors = bool(recording.assigned)
             self._irreversible = watch.changes()
-            # A stored tensor has no elements here, so it must go, and with it the values that may describe it.
+            # A tensor that the call has stored has no elements on the client, so it must be undone. The call's other
+            # changes are undone with it, because they may describe that tensor, as the length of a cache does.
             keeps_objects = not self._stores_tensors and bool(difference(before.leaves, state.view.leaves))
             redo = None
             if keeps_objects or random.has_advanced():
@@ -153,7 +154,7 @@ class TracedModel:
             raise Unsupported(_SAME_RESULTS)
 
     def _require_only_caches(self, batch: Batch) -> None:
-        """Refuses a module that stores a tensor, unless every call would give the same without the earlier ones."""
+        """Refuses a module that stores a tensor in itself, unless no call's result depends on the earlier calls."""
         with self._state.borrowed(), self._state.undoing():
             carried = self._irreversible or self._carried(batch)
         if carried:
@@ -165,7 +166,7 @@ class TracedModel:
     def _carried(self, batch: Batch) -> list[str]:
         """Calls the module three times, and names what it carries from call to call.
 
-        A cache is no such thing, since the first call fills it and later calls leave it alone.
+        A cache does not count, if the first call fills it without using the batch and later calls leave it alone.
         """
         state = self._state
         first = self._record(batch)

@@ -1,4 +1,8 @@
-"""Notices when a model's weights change between batches, and gives each of their values a name of its own."""
+"""Notices when a model's weights change between batches, and gives each of their values a name of its own.
+
+The user may change a model between two batches of one job, for example by merging a LoRA. A *value* of a weight is its
+elements at one time, and the job's model file holds every value that one of its graphs reads.
+"""
 
 import zlib
 from collections.abc import Hashable, Iterable, Mapping
@@ -12,7 +16,7 @@ from .._capture.recording import Recording
 from .._capture.state import Variable
 
 _SAMPLES = 16
-_INTEGERS = {1: torch.uint8, 2: torch.int16, 4: torch.int32, 8: torch.int64}  # by their size
+_INTEGERS = {1: torch.uint8, 2: torch.int16, 4: torch.int32, 8: torch.int64}  # The keys are sizes in bytes.
 
 
 class Stamp:
@@ -71,9 +75,10 @@ class Weights:
         self.replaced_bytes = 0
         """The size of the values that are not the first of their weight."""
         self._reads_all = reads_all
-        self._latest: dict[str, _Value] = {}  # by the weight's name
-        self._values: dict[str, _Value] = {}  # by their own names
-        self._names: dict[str, dict[Hashable, str]] = {}  # by the weight's name and a checksum
+        self._latest: dict[str, _Value] = {}  # This has the latest value of each weight, by the weight's name.
+        self._values: dict[str, _Value] = {}  # This has every value, by its own name.
+        # This has the name of each value, by the weight's name and a checksum.
+        self._names: dict[str, dict[Hashable, str]] = {}
 
     def bind(self, recording: Recording, variables: Mapping[str, Variable]) -> Recording:
         """Returns a copy of a recording that reads the present values of its variables."""

@@ -15,7 +15,7 @@ from .._format import onnx
 from .._ops.aten import Spec, arguments, inputs_of, live_nodes, name_of
 from .fusion import Program, fuse, operands_of
 
-SEED = "seed"  # the input with the job's seed and the step
+SEED = "seed"  # This input has the job's seed and the step.
 
 
 @dataclass
@@ -23,7 +23,7 @@ class Encoded:
     """The nodes of a graph, with the names of its results."""
 
     nodes: list[onnx.Node] = field(default_factory=list)
-    results: list[str] = field(default_factory=list)  # empty for None
+    results: list[str] = field(default_factory=list)  # A result that is None has an empty name.
 
 
 def _first_result(node: Node) -> Spec:

@@ -17,7 +17,7 @@ from torch.fx import Graph, Node
 from .._base.errors import Unsupported
 from .._ops.aten import Spec, aten, bind, name_of
 
-CALL = "call"  # the key in a node's meta for the index of the recorded call that has made it
+CALL = "call"  # Under this key, a node's meta has the index of the recorded call that has made it.
 
 _ALIASES = {"aten.alias", "aten.detach"}
 _RESHAPES = {"aten.view", "aten._unsafe_view", "aten._reshape_alias", "aten.squeeze", "aten.unsqueeze"}
@@ -43,7 +43,7 @@ class Value:
     spec: Spec
     memory: Memory
     node: Node | None = None
-    writes: int = 0  # that node includes
+    writes: int = 0  # The field node is up to date if this equals memory.writes.
     parent: "Value | None" = None
     op: Any = None
     args: tuple[Any, ...] = ()
@@ -69,7 +69,7 @@ def _storage_order(shape: Sequence[int], strides: Sequence[int]) -> list[int] | 
 
 
 def _restride(source: Value, layout: torch.Tensor, offset: int) -> Value:
-    """Returns the view with a layout's strides of a tensor's elements in row-major order.
+    """Returns a view with a layout's shape and strides, over a tensor's elements in row-major order.
 
     The clone is free in the runner. It gives the node the same meaning if PyTorch runs the graph.
     """
@@ -177,7 +177,8 @@ class Builder:
         return self.add(spec, aten.view.default, self.add(stored, aten.permute.default, node, order), list(spec.shape))
 
     def _scatter(self, child: Value, parent: Value, node: Node) -> Node:
-        """Writes back any view, by taking the same view of the parent's positions."""
+        """Is _write_back for any view. It applies the view to the parent's positions, and scatters the elements there.
+        """
         shape, count = parent.spec.shape, math.prod(parent.spec.shape)
         flat = Spec(torch.Size([count]), parent.spec.dtype)
         positions = self.add(Spec(flat.shape, torch.int64), aten.arange.default, count)

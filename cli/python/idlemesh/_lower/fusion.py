@@ -16,10 +16,11 @@ from .._ops.aten import Spec, bind, inputs_of, name_of
 # A program is in postfix order. A node or a number pushes its value, and a string applies that function.
 Program = list[Node | float | str]
 
-FUSES = "fuses"  # the key in a node's meta that overrides is_worth_fusing
+FUSES = "fuses"  # A value under this key in a node's meta overrides is_worth_fusing.
 
 _MIN_ELEMENTS = 1 << 12  # The runner may compute a smaller tensor without a kernel.
-_MAX_DISTANCE = 16  # nodes by which an operator may move, since its operands stay in memory until then
+# Fusion delays an operator by at most this many nodes, since its operands stay in memory until then.
+_MAX_DISTANCE = 16
 
 _COPIES = {"aten.clone", "aten.copy", "aten._to_copy", "aten.view"}
 _UNARY = {"abs", "exp", "log", "neg", "reciprocal", "sigmoid", "sqrt", "tanh"}
@@ -93,8 +94,8 @@ def fuse(nodes: Sequence[Node]) -> tuple[dict[Node, Program], set[Node]]:
     """Returns the programs that replace some of a graph's live nodes, and the nodes that those have absorbed."""
     readers = Counter(source for node in nodes for source in set(inputs_of(node)))
     programs: dict[Node, Program] = {}
-    parts: dict[Node, list[Node]] = {}  # the earlier nodes in each program
-    movable: dict[Node, int] = {}  # the position of each node that a later one may absorb
+    parts: dict[Node, list[Node]] = {}  # This has the earlier nodes in each program.
+    movable: dict[Node, int] = {}  # This has the position of each node that a later one may absorb.
     for position, node in enumerate(nodes):
         if getattr(node.target, "namespace", None) == "idlemesh":  # These may overwrite an operand.
             movable.clear()

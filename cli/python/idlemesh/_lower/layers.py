@@ -38,7 +38,7 @@ torch.library.impl("idlemesh::SwiGLU", "cpu", _swiglu)
 torch.library.impl("idlemesh::SwiGLUBackward", "cpu", _swiglu_backward)
 torch.library.impl("idlemesh::Rotary", "cpu", _rotary)
 
-_KEY, _VALUE = -7, -6  # the positions of attention's arguments, from the end
+_KEY, _VALUE = -7, -6  # These are the positions of attention's arguments, from the end.
 
 
 def rewrite_layers(builder: Builder) -> None:
@@ -119,7 +119,8 @@ class _Rewriter(Rewriter):
             if node.target in (ATTENTION, ATTENTION_BACKWARD):
                 passes.setdefault((original(node.args[_KEY]), original(node.args[_VALUE])), []).append(node)
         for (key, value), nodes in passes.items():  # All passes must change, because they share their dropout.
-            shared = {1: _repeated_heads(key), 2: _repeated_heads(value)}  # by the position of their gradient
+            # The keys are the positions of the gradients among the backward pass's results.
+            shared = {1: _repeated_heads(key), 2: _repeated_heads(value)}
             if shared[1] is not None and shared[2] is not None:
                 self._share_heads(nodes, shared)
 
@@ -150,7 +151,10 @@ class _Rewriter(Rewriter):
             replace(node, self._add(spec, _SWIGLU, *operands))
 
     def fuse_swiglu_backward(self, node: Node) -> None:
-        """Replaces both gradients. That of up is the later reader of the silu, or else the only one."""
+        """Replaces the gradients of both operands of silu(gate) * up by one kernel.
+
+        The gradient of up is the later reader of the silu, or else its only reader.
+        """
         found, spec = (match(("silu_backward", ("mul", "gradient", "up"), "gate"), node), spec_of(node))
         if not found or not has_shape(spec.shape, *found.values()):
             return

@@ -33,7 +33,7 @@ from . import decompositions
 from .functional import VIEWS, Builder, Memory, Value, root, view
 
 REFUSAL = "refusal"  # the key in a node's meta for the number of the call that the runner cannot run
-_VALUE = "_idlemesh_value"  # the attribute of a fake tensor that holds its Value
+_VALUE = "_idlemesh_value"  # This attribute of a fake tensor holds its Value.
 _MAX_RECURSION = 6
 
 Kwargs = Mapping[str, Any]
@@ -52,19 +52,21 @@ def _is_composite(op: Any) -> bool:
 class Lowering(TorchDispatchMode):
     """Records each call as nodes without side effects. It must be entered inside a FakeTensorMode.
 
-    A call that cannot run gives nodes with the mark REFUSAL, because nothing may depend on them. Only the call whose
-    number is refused_call raises Unsupported, and those that do not even have results of a known shape.
+    A call that the mesh cannot run does no harm if no result depends on it, so it only gives nodes with the mark
+    REFUSAL. If one of those turns out to be needed, the caller lowers again with that call's number as refused_call,
+    and the call then raises Unsupported. A call whose results have no known shape always raises.
     """
 
     def __init__(self, refused_call: int | None) -> None:
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.builder = Builder()
-        self.constants: dict[str, torch.Tensor] = {}  # by the targets of their nodes
+        self.constants: dict[str, torch.Tensor] = {}  # The keys are the targets of the constants' nodes.
         self._refused_call = refused_call
-        self._captured: dict[int, torch.Tensor] = {}  # maps the ID of one of the constants to its fake tensor
-        self._known: dict[Memory, list[FakeTensor]] = {}  # tensors whose values the fake mode lets Python read
-        self._calls = 0  # that the traced function has made
-        self._stack: list[Any] = []  # the operator that it is calling, and the calls that are open within that
+        self._captured: dict[int, torch.Tensor] = {}  # This maps the ID of each constant to its fake tensor.
+        self._known: dict[Memory, list[FakeTensor]] = {}  # The fake mode lets Python read the values of these tensors.
+        self._calls = 0  # This counts the calls that the traced function has made.
+        # This has the operator that the function is calling, and the calls that are open within that.
+        self._stack: list[Any] = []
         self._decomposing: list[Any] = []
         self._results = FakeResults()
 

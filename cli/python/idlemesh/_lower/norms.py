@@ -97,7 +97,10 @@ class _Rewriter(Rewriter):
                 return
 
     def fuse_rms_norm_backward(self, node: Node) -> None:
-        """Replaces the sum of both terms. Autograd may have added the first to the input's other gradients."""
+        """Replaces the sum of the two terms of RMSNorm's input gradient by one kernel.
+
+        Autograd may have added the first term to the input's other gradients.
+        """
         found = match(("add", _THROUGH_MEAN, _DIRECT), node)
         found = found or match(("add", _THROUGH_MEAN, ("add", _DIRECT, "others")), node)
         forward = found and match(_INVERSE, found["inverse"])

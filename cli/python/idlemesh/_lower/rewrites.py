@@ -16,7 +16,7 @@ from .._ops.cross_entropy import CROSS_ENTROPY, LINEAR_CROSS_ENTROPY
 from .functional import Builder
 from .static_values import static_value
 
-_MASK, _NOISE, _CAUSAL = -5, -4, -3  # the positions of attention's arguments, from the end
+_MASK, _NOISE, _CAUSAL = -5, -4, -3  # These are the positions of attention's arguments, from the end.
 _AND = {"aten.bitwise_and", "aten.logical_and"}
 _KEEPING_ORDER = (aten.view.default, aten.clone.default, aten._to_copy.default)
 

@@ -40,7 +40,7 @@ def _encoded(x: Any) -> Any:
 
 
 def dumps(module: GraphModule) -> bytes:
-    """Raises TypeError if an argument has no form in JSON."""
+    """Returns a graph as bytes. It raises TypeError if an argument has no form in JSON."""
     rows = []
     for node in module.graph.nodes:
         constant = getattr(module, node.target) if node.op == "get_attr" else None

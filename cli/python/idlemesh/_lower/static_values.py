@@ -15,7 +15,7 @@ from torch.utils import _pytree as pytree
 
 from .._ops.aten import Spec, aten, inputs_of
 
-_MAX_BYTES = 4 << 30  # of one tensor; that is a mask for 65,536 tokens
+_MAX_BYTES = 4 << 30  # One tensor may take this many bytes, which is a mask for 65,536 tokens.
 _COPIES = (aten.clone, aten._to_copy)
 _FILLS = (aten.full, aten.ones, aten.zeros)
 _VIEWS = (aten.expand, aten.permute, aten.select, aten.slice, aten.t, aten.transpose, aten.unsqueeze, aten.view)

@@ -23,7 +23,10 @@ class _Uncacheable(Exception):
 
 
 class FakeResults:
-    """Is like fake_results, but remembers the layouts of results, because the layers of a model repeat their calls."""
+    """Calls operators on fake tensors as fake_results does, but caches the layouts of the results.
+
+    The layers of a model repeat the same calls, so lowering a graph asks for each layout many times.
+    """
 
     def __init__(self) -> None:
         self._known: dict[Hashable, tuple[Any, ...]] = {}

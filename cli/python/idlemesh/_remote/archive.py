@@ -17,7 +17,7 @@ from .messages import Stamp
 from .replies import encoded, values_in
 
 _DIRECTORY = "replies"
-_MAX_BYTES = 8 << 30  # of all runs together
+_MAX_BYTES = 8 << 30  # The replies of all runs together take at most this many bytes.
 _DISK_FRACTION = 4  # The replies take at most one part in so many of the disk's free space.
 _CRC_BYTES = 4
 _MIN_FILE_BYTES = 4 << 10
@@ -28,7 +28,7 @@ class Archive:
 
     def __init__(self, run: str) -> None:
         self._run = run
-        self._room: int | None = None  # the bytes that may be added before the other runs' files are counted again
+        self._room: int | None = None  # This many bytes may be added before the other runs' files are counted again.
         self._has_overflowed = False
 
     def _directory(self) -> Path:
@@ -47,7 +47,10 @@ class Archive:
         return None
 
     def put(self, stamp: Stamp, values: Mapping[int, Array]) -> None:
-        """Saves what a request has read. If it does not fit, the run cannot be replayed, so all its files go."""
+        """Saves what a request has read.
+
+        If that does not fit, the run cannot be replayed, so all its files are removed.
+        """
         if self._has_overflowed:
             return
         with suppress(OSError):
@@ -73,7 +76,7 @@ class Archive:
         return self._room >= 0
 
     def _make_room(self, size: int) -> int:
-        """Removes the files of other runs, oldest first, until so many bytes fit. Returns how many do."""
+        """Removes the files of other runs, oldest first, until size bytes fit, and returns the bytes that are free."""
         own = self._directory()
         sizes = {run: _size_of(run) for run in sorted(own.parent.iterdir(), key=lambda run: run.stat().st_mtime_ns)}
         used = sum(sizes.values())

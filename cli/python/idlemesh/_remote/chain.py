@@ -15,13 +15,16 @@ from .messages import append_to_file
 from .service import end
 from .usage import Submitter
 
-_MAX_MESSAGES = 1 << 12  # in one job
+_MAX_MESSAGES = 1 << 12  # One job takes at most this many messages.
 _MAX_BYTES = 1 << 30
-_MAX_KEPT = 4  # states that wait for their checks
+_MAX_KEPT = 4  # At most this many jobs are kept unerased for their pending checks.
 
 
 class ChainChannel:
-    """Collects messages until one needs its reply. Each job starts from the last one's state, on the mesh."""
+    """Collects messages until one needs its reply, and then runs them as a job.
+
+    Each job starts from the state that the previous one has left on the mesh.
+    """
 
     def __init__(self, submitter: Submitter, state: Mapping[str, PathLike], after_job: Callable[[], None]) -> None:
         """after_job is called whenever a job has ended, since the next one has none of its graphs."""
@@ -32,7 +35,7 @@ class ChainChannel:
         self._requests = Path(self._directory.name, REQUESTS_FILE)
         self._count = 0
         self._bytes = 0
-        self._kept: list[Job] = []  # the jobs whose outputs have not been erased
+        self._kept: list[Job] = []  # The outputs of these jobs have not been erased.
         self._ended_at: float | None = None
 
     def post(self, message: bytes) -> None:
@@ -94,13 +97,13 @@ class ChainChannel:
                     self._kept.remove(job)
 
     def close(self, has_succeeded: bool) -> None:
-        """Drops the messages that have not run, which no result depends on and which a resumed script repeats."""
+        """Drops the messages that have not run. No result depends on them, and a resumed script sends them again."""
         self._directory.cleanup()
         if has_succeeded:
             self._erase_all_but(0)
 
 
 def _erasure_ends_check(job: Job) -> bool:
-    """From feature level 8, a check has a deadline, and goes on after an erasure."""
+    """Reports whether erasing a job would end its pending check. From feature level 8, a check outlasts that."""
     checks = (task.get("check", {}) for task in job.status().get("tasks") or ())
     return any(check.get("result") == "pending" and "deadline" not in check for check in checks)

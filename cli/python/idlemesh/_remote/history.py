@@ -10,9 +10,9 @@ from .._format.contract import HELD_FILE, JOURNAL_FILE
 from .service import end
 from .usage import RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
 
-OLD_RUN = "old_run"  # the code of the error for a run whose jobs have no journal
+OLD_RUN = "old_run"  # This is the code of the error for a run whose jobs have no journal.
 
-_STRETCH_LABEL = "idlemesh.stretch"  # marks a job of the releases that queued whole steps
+_STRETCH_LABEL = "idlemesh.stretch"  # This label marks a job of the earlier releases, whose runs have no journal.
 _MAX_JOBS = 1_000_000
 
 
@@ -40,7 +40,10 @@ def _jobs_of(run: str, limit: int) -> list[JobStatus]:
 
 
 def take_over(usage: Usage) -> list[JobStatus]:
-    """Ends the run's jobs that still live, and gives the usage all jobs and their price. Returns them newest first."""
+    """Ends the run's jobs that are still running, and returns the statuses of all its jobs, newest first.
+
+    It also gives the usage those jobs and their price.
+    """
     listed = _jobs_of(usage.id, _MAX_JOBS)
     statuses = [end(Job(status["job"])) if status["ended"] is None else status for status in listed]
     spent = 0

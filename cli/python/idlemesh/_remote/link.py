@@ -24,7 +24,7 @@ from .usage import Submitter, Usage
 
 __all__ = ["Link", "RunFailed", "Usage"]
 
-_MAX_REPEATED = 64  # requests that skip_replay can execute after all
+_MAX_REPEATED = 64  # skip_replay is possible until the replay has answered more requests than this.
 
 
 class Link:
@@ -49,14 +49,15 @@ class Link:
         self._channel: ServiceChannel | ChainChannel | None = None
         self._requests = 0
         self._replay: Replay | None = None
-        self._replayed: list[tuple[Sequence[Command], Stamp]] = []  # the first requests that the replay has answered
+        # These are the first requests that the replay has answered.
+        self._replayed: list[tuple[Sequence[Command], Stamp]] = []
         self._saved_state: tempfile.TemporaryDirectory[str] | None = None
         self._failure: Error | None = None
         self._is_closed = False
 
     @property
     def is_replaying(self) -> bool:
-        """Whether no request has gone beyond the earlier process yet."""
+        """Whether all requests so far are ones that the earlier process has made too."""
         return self._must_resume or self._replay is not None
 
     def use_precision(self, precision: Precision) -> None:
@@ -109,9 +110,10 @@ class Link:
             self._collect(waits=True)
 
     def skip_replay(self) -> None:
-        """Keeps the ID and the spending of the run that is resumed, but not its state, since the script has its own.
+        """Ends the replay, because the script starts from a checkpoint of its own.
 
-        A new service executes the requests that the journal has answered so far, of which there may be a few.
+        The resumed run's ID and spending are kept, but not its state. A new service executes the few requests that the
+        journal has answered so far.
         """
         self._require_open()
         if not self.is_replaying:

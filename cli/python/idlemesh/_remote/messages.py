@@ -24,7 +24,7 @@ from .request import Command
 _FULL_BYTES = 16 << 20  # A message takes no further command once it has this size.
 _MAX_COMMANDS = 1 << 16
 
-PROVISIONAL = 1 << 63  # marks the checksum of a request that a script which runs again may leave out
+PROVISIONAL = 1 << 63  # This bit marks the checksum of a provisional request.
 
 
 class Cursor(NamedTuple):
@@ -39,27 +39,27 @@ class Stamp(NamedTuple):
     """Identifies a request in the service's journal."""
 
     number: int = 0
-    """It counts from 1, and 0 fits any number."""
+    """The request's number, which counts from 1. The service accepts 0 in place of any number."""
     checksum: int = 0
-    """Its highest bit is PROVISIONAL."""
+    """The checksum of what the request computes. Its highest bit is PROVISIONAL."""
 
 
 class Message(NamedTuple):
     data: bytes
     reads: list[int]
-    """The position of each of its reads in the request."""
+    """For each read in the message, the position of that command in the request."""
     end: int
-    """The position of the command that follows it."""
+    """The position in the request of the first command after the message."""
 
 
 class Packer:
-    """Knows the client's graphs, and sends each when a run first needs it at the other end."""
+    """Packs commands into messages. It holds the client's graphs, and sends each just before its first run."""
 
     def __init__(self) -> None:
         self._models: dict[int, bytes] = {}
         self._sent: set[int] = set()
-        self._sent_last: set[int] = set()  # in the last message
-        self._stale: set[int] = set()  # The other end has these graphs, but the client has forgotten or replaced them.
+        self._sent_last: set[int] = set()  # The last message has defined these graphs.
+        self._stale: set[int] = set()  # The service has these graphs, but the client has forgotten or replaced them.
 
     def copy_for_new_service(self) -> "Packer":
         other = Packer()
@@ -67,7 +67,7 @@ class Packer:
         return other
 
     def restart(self) -> None:
-        """Says that the other end has no graphs."""
+        """Takes note that the next message goes to a new job, which has no graphs."""
         self._sent.clear()
         self._stale.clear()
 
@@ -94,7 +94,9 @@ class Packer:
         size, position = 0, start.command
         while position < len(commands) and size < _FULL_BYTES and len(parts) < _MAX_COMMANDS:
             command = commands[position]
-            if reads and command.operation in (COMMAND_DEFINE, COMMAND_FORGET):  # A full reply could not undo its note.
+            # If a read fills the reply, the commands after it are packed again, and note must not see one of these too
+            # early.
+            if reads and command.operation in (COMMAND_DEFINE, COMMAND_FORGET):
                 break
             self.note(command)
             if command.operation == COMMAND_READ:
@@ -111,7 +113,8 @@ class Packer:
         return Message(_join(parts, elements, stamp, position == len(commands)), reads, position)
 
     def note_full_reply(self) -> None:
-        """Says that the other end has skipped the end of the last message, with any definitions there."""
+        """Takes note of a full reply, after which the service has skipped the rest of the message and its definitions.
+        """
         self._sent -= self._sent_last
 
     def _definition_for(self, command: Command) -> bytes:

@@ -41,7 +41,7 @@ class Replay:
         self._entries = self._journal.entries()
         self._next = next(self._entries, None)
         self._held = held_tensors(directory / HELD_FILE)
-        self._alive: set[int] = set()  # the tensors that this process has created and not freed
+        self._alive: set[int] = set()  # This process has created these tensors, and not freed them.
 
     def skip_provisional(self, checksum: int) -> int:
         """Skips the provisional requests that precede one with this checksum, and returns their number."""
@@ -69,7 +69,10 @@ class Replay:
         return None
 
     def remainder(self, commands: Sequence[Command], stamp: Stamp) -> list[Command]:
-        """Returns the commands that lead from the saved state to the end of the first request that it lacks."""
+        """Returns the commands that a new service must execute for the first request that the journal lacks.
+
+        The saved state may include the first part of that request, which is then left out.
+        """
         changes = [position for position, command in enumerate(commands) if command.changes_tensors]
         done = self._journal.header.changes
         if done:

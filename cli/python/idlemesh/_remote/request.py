@@ -18,7 +18,7 @@ from .._format.contract import (
 )
 from .encoding import FLOAT32, form, padded, stored_type, text, words
 
-WRITE_BYTES = 16 << 20  # of the elements in one command
+WRITE_BYTES = 16 << 20  # One write command carries at most this many bytes.
 
 _FIRST_TEMPORARY = 1 << 63  # IDs from here on hold the large host inputs of one run.
 _MAX_INLINE_FLOAT_BYTES = 256 << 10  # A larger host input goes straight to the device.
@@ -52,8 +52,10 @@ class Request:
     def __init__(self) -> None:
         self.commands: list[Command] = []
         self.is_provisional = False
-        """Whether a script that runs again may leave the request out. It must then overwrite and free no tensor that
-        an earlier request has made."""
+        """Whether a script that is continued may leave the request out.
+
+        Such a request must not overwrite or free any tensor that an earlier request has made.
+        """
 
     def define(self, graph: int, model: bytes) -> None:
         """Gives a number to an ONNX model with inline initializers, in place of any earlier graph."""

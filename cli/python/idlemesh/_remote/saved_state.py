@@ -55,7 +55,7 @@ class Journal:
             yield Entry(entry.checksum, data[body:end] if entry.record_bytes >= 0 else None, start, end == len(data))
 
     def reopen(self, last: Entry, changes: int) -> None:
-        """Turns the last entry into an unfinished request, all of whose changes have been made."""
+        """Rewrites the journal as if its last request had made all of its changes, but had not been answered."""
         self.header = self.header._replace(changes=changes, checksum=last.checksum)
         self._path.write_bytes(JOURNAL_HEADER.pack(*self.header) + self._data[JOURNAL_HEADER.size : last.start])
 

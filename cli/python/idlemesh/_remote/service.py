@@ -12,7 +12,7 @@ from .._client.jobs import Job, JobStatus
 from .messages import discard_message
 from .usage import Usage
 
-_MAX_MESSAGES = 16  # in flight
+_MAX_MESSAGES = 16  # At most this many messages are in flight.
 _MAX_BYTES = 256 << 20
 
 
@@ -23,9 +23,9 @@ class ServiceChannel:
         self._job = job
         self._usage = usage
         self._caller = caller.of(job.id)
-        self._pending: deque[tuple[Future[bytes], int]] = deque()  # with the size of each message
+        self._pending: deque[tuple[Future[bytes], int]] = deque()  # Each reply is paired with the size of its message.
         self._pending_bytes = 0
-        self._lock = threading.Lock()  # It guards the following fields.
+        self._lock = threading.Lock()  # This lock guards the following fields.
         self._unanswered = 0
         self._idle_since: float | None = None
 

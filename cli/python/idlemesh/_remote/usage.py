@@ -15,8 +15,8 @@ from .._format.onnx import sources_in
 from .._format.precision import Precision, runner_arguments
 
 RUN_PREFIX = "run-"
-RUN_LABEL = "idlemesh.script"  # holds the ID that all jobs of the run share
-SPENT_LABEL = "idlemesh.spent"  # holds the microcredits of the run's earlier jobs, which may get erased
+RUN_LABEL = "idlemesh.script"  # This label holds the ID that all jobs of the run share.
+SPENT_LABEL = "idlemesh.spent"  # This label holds the microcredits of the run's earlier jobs, which may get erased.
 
 
 def _new_id() -> str:
@@ -52,7 +52,8 @@ class Submitter:
         self._options = options
 
     def submit(self, inputs: Mapping[str, PathLike], is_service: bool) -> Job:
-        """Does not call jobs.submit, whose guard is for the jobs that a script submits itself."""
+        """Submits a job of the run. It bypasses jobs.submit, whose hook is for the jobs that a script submits itself.
+        """
         options = {**self._next_options(), "service": is_service, "detach": True}
         model, inputs = self._with_model(inputs)
         command = jobs.submit_command(model, runner_arguments(self.precision), inputs, options)

@@ -1,8 +1,8 @@
 """Checks that the traces which have been reused are still what the user's code does.
 
-Guards cover only what the package can see. Recording a call again from its frame finds every lasting change to the
-rest. That rest cannot be set back, so the package cannot tell which call the change has first affected, and must refuse
-the job. An audit is undone afterwards, and so has no effect on a result.
+Guards cover only what the package can see, and not a file's content, for example. Recording a call again from its frame
+finds every lasting change to such hidden state. Hidden state cannot be restored, so the package cannot tell which call
+the change has first affected, and must refuse the job. An audit is undone afterwards, and so has no effect on a result.
 """
 
 from collections.abc import Callable
@@ -15,16 +15,16 @@ from .._dynamic_shapes.recordings import meta_batch
 from .guards import Frame, Guards, values_of
 from .outline import Outline
 
-_FIRST_INTERVAL = 16  # reuses before the first audit
-_GROWTH = 4  # of the interval with each audit
+_FIRST_INTERVAL = 16  # The first audit follows this many reuses.
+_GROWTH = 4  # Each audit multiplies the number of reuses before the next by this factor.
 
 Retrace = Callable[[Batch], Outline | None]
-"""Records a call again with the objects that it had, and undoes it. None says that they cannot be set back."""
+"""Records a call again with the objects that it had, and undoes it. It returns None if they cannot be restored."""
 
 
 @dataclass(frozen=True, eq=False)
 class Baseline:
-    """A recorded call as an audit expects it, with all that is needed to make it again."""
+    """What an audit compares with: the outline of a recorded call, and all that is needed to make the call again."""
 
     frame: Frame
     guards: Guards
@@ -33,12 +33,16 @@ class Baseline:
 
     @staticmethod
     def of(frame: Frame, guards: Guards, recording: Recording, outline: Outline, retrace: Retrace) -> "Baseline":
-        """Keeps only the batch's shapes and what Python has read of it, because a loader may reuse its memory."""
+        """Returns a baseline without the batch's elements, because a loader may reuse their memory.
+
+        It keeps the batch's shapes, and the values that Python has read from it.
+        """
         batch = meta_batch(replace(frame.batch, answers=recording.answers), guards.sizes)
         return Baseline(replace(frame, batch=batch), guards, outline, retrace)
 
     def guards_hold(self) -> bool:
-        """Reports whether the guarded values that no retrace sets back, such as os.environ, are as before the call."""
+        """Reports whether the guarded values that no retrace can restore, such as os.environ, are as before the call.
+        """
         return values_of(self.frame) == self.guards.values
 
 
@@ -46,16 +50,23 @@ class Auditor:
     """Keeps track of the traces that have been reused since their last audit."""
 
     def __init__(self, subject: str, unit: str, length: int | None = None) -> None:
-        """A refusal names the function as the subject, and its calls in the unit. The length is their number."""
+        """The subject and the unit are the words for the function and for its calls in an error, such as "steps".
+
+        The length is the total number of calls, if that is known.
+        """
         self._subject = subject
         self._unit = unit
         self._length = length
-        self._unaudited: dict[Baseline, tuple[int, int]] = {}  # with the first and the last call that have reused it
+        # This has the positions of the first and the last call that have reused each trace since its last audit.
+        self._unaudited: dict[Baseline, tuple[int, int]] = {}
         self._reuses = 0
         self._next_audit = _FIRST_INTERVAL
 
     def note_reuse(self, baseline: Baseline, position: int) -> None:
-        """Audits at growing intervals, so that a long run fails early and audits cost little."""
+        """Takes note that the call at a position has reused a trace, and sometimes audits that trace.
+
+        The intervals between audits grow, so that a long run fails early and audits still cost little.
+        """
         first, _ = self._unaudited.get(baseline, (position, position))
         self._unaudited[baseline] = first, position
         self._reuses += 1
@@ -73,7 +84,9 @@ class Auditor:
     def _check(self, baseline: Baseline) -> None:
         first, last = self._unaudited.pop(baseline)
         if not baseline.guards_hold():
-            return  # A guard has caught a change at the right call, and that change would explain any difference.
+            # A guarded value has changed since. The guard has handled that at the right call, and a retrace would
+            # differ only because of it.
+            return
         outline = baseline.retrace(baseline.frame.batch)
         difference = None if outline is None else baseline.outline.difference(outline)
         if difference is not None:

@@ -16,8 +16,8 @@ NEW_OUTCOME = "what Python reads of the batch"
 NEW_SIZES = "the batch's sizes"
 
 _MAX_TRACES = 2000
-_MAX_DYNAMIC_BRANCHES = 64  # Each holds whole recordings.
-_MAX_OUTCOMES = 32  # Each is tried for every batch.
+_MAX_DYNAMIC_BRANCHES = 64  # Each branch holds whole recordings, which are large.
+_MAX_OUTCOMES = 32  # Each outcome is tried for every batch.
 
 Graph = TypeVar("Graph")
 SideEffects = TypeVar("SideEffects")
@@ -39,11 +39,14 @@ class _Entry(Generic[Graph, SideEffects]):
     trace: Trace[Graph, SideEffects]
     reads: ReadGuard
     baseline: Baseline | None = None
-    """Is set while the trace is confirmed. It holds a snapshot, which would be too large for every trace."""
+    """What an audit needs. Only a confirmed trace has it, because its snapshot is too large to keep for every trace."""
     is_doubted: bool = False
     """Whether other code of the user has run since the recording, which would explain a disagreement."""
     was_impure: bool = False
-    """Whether a call has been impure or has changed a guarded value. The first call may, to set something up."""
+    """Whether a call under these guards, other than the first, has been impure or has changed a guarded value.
+
+    The trace is then never confirmed. The first call is excused, because it may set something up once.
+    """
 
 
 class TraceCache(Generic[Graph, SideEffects]):
@@ -58,15 +61,17 @@ class TraceCache(Generic[Graph, SideEffects]):
         """Whether two recordings under the same guards have disagreed. No trace is reused from then on."""
         self._auditor = auditor
         self._reuses = reuses
-        self._entries: dict[Hashable, _Entry[Graph, SideEffects]] = {}  # by Guards.key
-        self._answers: dict[Hashable, dict[Hashable, Sequence[torch.Tensor]]] = {}  # by Guards.values and outcome
-        self._dynamic: dict[Hashable, DynamicRecordings] = {}  # by Guards.branch
-        self._latest: dict[Hashable, Guards] = {}  # of the last miss, by Frame.function
+        self._entries: dict[Hashable, _Entry[Graph, SideEffects]] = {}  # The keys are values of Guards.key.
+        # This has the values that Python has read from the batch, by Guards.values and then by outcome.
+        self._answers: dict[Hashable, dict[Hashable, Sequence[torch.Tensor]]] = {}
+        self._dynamic: dict[Hashable, DynamicRecordings] = {}  # The keys are values of Guards.branch.
+        self._latest: dict[Hashable, Guards] = {}  # This has the guards of the last miss for each Frame.function.
 
     def lookup(self, frame: Frame, probe: Probe | None = None) -> Guards:
-        """Returns the guards of the trace that holds for a frame. If there is none, their outcome is a guess.
+        """Returns the guards under which to look for a frame's trace, whether or not there is such a trace.
 
-        With a probe, a trace also serves the other lengths that its dynamic recording covers.
+        After a miss, their outcome is only a guess, which guards_of corrects. If the caller passes a probe, a trace
+        also serves the other lengths that its dynamic recording covers.
         """
         guards = Guards.of(frame)
         if not guards.is_cacheable or not self._reuses or self.is_erratic:
@@ -90,13 +95,13 @@ class TraceCache(Generic[Graph, SideEffects]):
         return None if entry is None or entry.baseline is None else entry.trace
 
     def note_reuse(self, guards: Guards, position: int) -> None:
-        """Takes note that the call with a number has replayed a trace. That may start an audit."""
+        """Takes note that the call at a position in the run has replayed a trace. That may start an audit."""
         baseline = self._entries[guards.key].baseline
         assert baseline is not None
         self._auditor.note_reuse(baseline, position)
 
     def guards_of(self, looked_up: Guards, recording: Recording) -> Guards:
-        """Completes the result of lookup, once the call's recording shows what Python reads of the batch."""
+        """Returns the result of lookup with the true outcome, which is known only once the call has been recorded."""
         guards = replace(looked_up, outcome=outcome_of(recording))
         dynamic = self._dynamic.get(guards.branch) if guards.is_cacheable else None
         return replace(guards, specialization=None if dynamic is None else dynamic.found(guards.sizes))
@@ -119,9 +124,10 @@ class TraceCache(Generic[Graph, SideEffects]):
         baseline: Baseline,
         predicts: Callable[[Trace[Graph, SideEffects]], bool | None],
     ) -> None:
-        """Keeps a trace in place of an earlier one with its guards, and confirms it if that one has predicted it.
+        """Stores a trace in place of any earlier one with the same guards, and confirms it if the two agree.
 
-        The function predicts gets the earlier trace, and returns None if the two cannot be compared yet.
+        The function predicts gets the earlier trace, and reports whether replaying that would have given the new call.
+        It returns None if the two cannot be compared yet.
         """
         guards = trace.guards
         if not guards.is_cacheable:
@@ -141,7 +147,8 @@ class TraceCache(Generic[Graph, SideEffects]):
             self.clear()
 
     def add_example(self, guards: Guards, example: Example) -> None:
-        """Offers a pure call at fixed sizes to the search for dynamic recordings."""
+        """Takes note of a pure call that no dynamic recording covers, so that one can be fitted to several such calls.
+        """
         if guards.is_cacheable and guards.specialization is None:
             dynamic = self._dynamic.get(guards.branch) or DynamicRecordings()
             _put(self._dynamic, guards.branch, dynamic, _MAX_DYNAMIC_BRANCHES).add(example)
@@ -168,7 +175,7 @@ class TraceCache(Generic[Graph, SideEffects]):
         return self._entries.get(guards.key) if guards.is_cacheable else None
 
     def _candidates(self, guards: Guards, frame: Frame, probe: Probe | None) -> Iterator[Guards]:
-        """Yields the guards for each outcome that Python's reads of a batch have had."""
+        """Yields the guards of the traces that could serve a frame: one for each outcome that has been recorded."""
         for outcome, answers in (self._answers.get(guards.values) or {(): ()}).items():
             candidate = replace(guards, outcome=outcome) if outcome else guards
             dynamic = self._dynamic.get(candidate.branch)
@@ -184,7 +191,8 @@ _Value = TypeVar("_Value")
 
 
 def _put(table: dict[Any, _Value], key: Hashable, value: _Value, limit: int) -> _Value:
-    """Makes an item the newest of a table, and drops the oldest if the table exceeds a limit."""
+    """Stores a value as the newest item of an LRU table, drops the oldest if there are too many, and returns the value.
+    """
     table.pop(key, None)
     table[key] = value
     if len(table) > limit:

@@ -23,14 +23,17 @@ class Frame:
     """What a call starts from."""
 
     function: Hashable
-    """Identifies the function, with any arguments that are not in the batch. None is unlike every other function."""
+    """Identifies the function, with any arguments that are not in the batch. With None, the call is never cached."""
     batch: Batch
     snapshot: Snapshot
     """The objects that the function can reach."""
     fingerprint: Hashable
-    """Is equal for snapshots whose objects look the same to Python."""
+    """A hash that is equal for snapshots whose objects look the same to Python."""
     is_preview: bool = False
-    """Whether the caller undoes the call. Previews share dynamic recordings with other calls, but no traces."""
+    """Whether the caller undoes the call afterwards, as a data-parallel run does for each rank's batch.
+
+    Such previews share dynamic recordings with other calls, but no traces.
+    """
 
 
 OBJECTS = "an object that the call can reach"
@@ -41,9 +44,10 @@ VALUE_GUARDS: Mapping[str, Callable[[Frame], Hashable | None]] = {
     "a Python value in the batch": lambda frame: frame.batch.kind(),
     "an iterator, a large array or os.environ": lambda frame: tuple(summaries_of(frame.snapshot).values()),
 }
-"""Reads each guarded value, under the name that a warning gives it. None stands for a value that cannot be compared.
+"""Maps the name that a warning gives each guarded value to the function that reads the value.
 
-A new kind of guard needs only an entry here. It may read the frame, and any state of the process.
+A function returns None for a value that cannot be compared, and the call is then not cached. A new kind of guard needs
+only an entry here. It may read the frame, and any state of the process.
 """
 
 
@@ -62,7 +66,7 @@ class Guards:
     is_cacheable: bool
     """Whether another call can be known to do the same."""
     outcome: Hashable = ()
-    """Identifies what Python reads of the batch's tensors."""
+    """Identifies the values that Python reads from the batch's tensors."""
     specialization: Specialization | None = None
     """The dynamic recording that covers the sizes, if there is one."""
 
@@ -73,32 +77,32 @@ class Guards:
 
     @property
     def branch(self) -> Hashable:
-        """Is equal for calls that differ only in their sizes."""
+        """A value that is equal for calls that differ only in their sizes."""
         return self.values, self.outcome
 
     @property
     def key(self) -> Hashable:
-        """Is equal for calls that can share a trace."""
+        """A value that is equal for calls that can share a trace."""
         return self.branch, self.specialization.dynamic if self.specialization else self.sizes, self.is_preview
 
     def uncacheable(self) -> "Guards":
         return replace(self, is_cacheable=False, specialization=None)
 
     def checked_against(self, example: Example) -> "Guards":
-        """Returns the guards of a recorded call, which is not cached if its dynamic recording has predicted another."""
+        """Returns these guards, but uncacheable if their dynamic recording has mispredicted the call in the example."""
         if self.specialization is None or self.specialization.dynamic.predicts(example, self.specialization.point):
             return self
         return self.uncacheable()
 
     def first_difference(self, other: "Guards") -> str:
-        """Names a guarded value that cannot be compared, or else one in which other guards differ."""
+        """Names a guarded value that cannot be compared, or else the first that differs from the other guards'."""
         unknown = [name for name, value in zip(VALUE_GUARDS, self.values) if value is None]
         differing = [name for name, ours, theirs in zip(VALUE_GUARDS, self.values, other.values) if ours != theirs]
         return next(iter(unknown + differing), OBJECTS)
 
 
 class ReadGuard:
-    """Tells whether Python would read the same of another batch's tensors as it has in a recording."""
+    """Tells whether Python would read the same values from another batch's tensors as it has in a recording."""
 
     def __init__(self, recording: Recording, specialization: Specialization | None) -> None:
         self._by_specialization = {specialization: BatchGuard(recording)}

@@ -16,7 +16,7 @@ class Outline:
     def __init__(
         self, recording: Recording, side_effects: Mapping[str, Any] | None = None, omitted: Collection[int] = ()
     ) -> None:
-        """The omitted indices of Recording.calls are left out, as an optimizer's are, whose numbers always change."""
+        """The calls at the omitted indices are left out. Callers omit an optimizer's, whose numbers always change."""
         names = _input_names(recording)
         computed: dict[int, int] = {}
 

@@ -21,7 +21,7 @@ from .._traces.outline import Outline
 from .optimizers import OptimizerEffects, Optimizers
 
 Mode = Callable[[Recorder], AbstractContextManager[Any]]
-"""Returns a context in which a trial runs."""
+"""Is given a trial's recorder, and returns the context in which the trial runs."""
 
 
 class Recorded(NamedTuple):
@@ -33,7 +33,7 @@ class Recorded(NamedTuple):
     """The hash of the objects after the call."""
 
     def example(self, batch: Batch) -> Example:
-        """Describes the call for the search for dynamic recordings."""
+        """Returns the call as an example, to which formulas for other lengths can be fitted."""
         recording, effects = self.recording, self.effects
         behaviour = _Behaviour(
             optimizer_calls=tuple(effects.calls),
@@ -45,7 +45,7 @@ class Recorded(NamedTuple):
         return Example(batch.sizes(), recording, behaviour, frozenset(effects.traced_scalars))
 
     def outline(self, changes: Mapping[Path, Leaf]) -> Outline:
-        """Describes what the user's own code has done. The optimizers are left out, because they run for every step."""
+        """Returns what an audit compares. It leaves out the optimizers, because they run for every step anyway."""
         own = (path for path in changes if not any(label.startswith(".state[") for label in path))
         side_effects: dict[str, Any] = {name_of(path): repr(changes[path]) for path in own}
         side_effects["the calls of optimizers and schedulers"] = self.effects.order, self.effects.is_repeatable
@@ -83,7 +83,7 @@ class Calls:
             yield
 
     def probe(self, function: Function, batch: Batch, mode: Mode) -> Example | None:
-        """Tries a batch of other lengths. It returns None if the step fails."""
+        """Records a step on a batch of other lengths, and undoes it. It returns None if the step raises an error."""
         recorder = self.new_recorder()
 
         def call(argument: Any) -> Any:
@@ -97,7 +97,7 @@ class Calls:
             return None
 
     def retracer(self, function: Function) -> Callable[[Batch], Outline]:
-        """Returns a function that records a call from the objects as they are now, whenever it is used."""
+        """Returns a function for an audit, which records a call later, but from the objects as they are now."""
         state = self._state
         return functools.partial(self._retrace, function, state.view, set(state.changing), torch.is_grad_enabled())
 

@@ -15,7 +15,7 @@ _MAX_DIFFERENCES = 2000
 
 
 class Changes:
-    """Compares the objects of a borrowed state with their last report."""
+    """Finds the changes to the objects of a borrowed state, and owns the journal that logs them."""
 
     def __init__(self, state: State, optimizers: Optimizers) -> None:
         self._state, self._optimizers = state, optimizers
@@ -46,6 +46,7 @@ class Changes:
         return difference(before, self._settings)
 
     def accept_tensors(self) -> None:
+        """Takes the tensors' present versions as the ones that require_unchanged_tensors compares with."""
         self._versions = [tensor._version for _, tensor in self._watched]
 
     def require_unchanged_tensors(self) -> None:
@@ -55,7 +56,10 @@ class Changes:
 
     @contextmanager
     def trying(self) -> Iterator[None]:
-        """Surrounds a trial between two steps, which raises the versions of tensors although it changes none."""
+        """Surrounds a trial between two steps.
+
+        A trial changes no elements, but it raises the tensors' version counters, which must not look like a change.
+        """
         self.require_unchanged_tensors()
         try:
             yield
@@ -64,7 +68,10 @@ class Changes:
 
 
 def without_new_objects(changes: dict[Path, Leaf], before: View) -> dict[Path, Leaf]:
-    """Leaves out the objects that a loader adds, such as its own bookkeeping, which end with its epoch."""
+    """Returns a loader's changes without the objects that it has added, such as its own bookkeeping.
+
+    Those objects last only for the epoch, and a journal could not create them.
+    """
     objects = (path for path, leaf in changes.items() if is_object(leaf) or type(leaf) is tuple and leaf[0] == "same")
     added = {path for path in objects if before.leaves.get(path) is None}
     owners = {path[:-1] for path in added if path not in before.leaves and not is_object(changes.get(path[:-1]))}

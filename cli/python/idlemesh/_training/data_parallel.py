@@ -1,7 +1,8 @@
 """Runs the user's own step on groups of batches, with one batch for each device.
 
-Each batch's step is previewed from the group's starting point, which gives the sample of its rank. The first batch's
-step is then taken, which changes the objects once and gives the update.
+With several devices, the step must change the user's objects once for each group, and not once for each batch. Each
+batch's step is therefore only previewed, from the objects as they were before the group, which gives that rank's
+sample. The first batch's step is then taken for real, which changes the objects and gives the update.
 """
 
 from collections.abc import Hashable
@@ -34,7 +35,7 @@ class _First(NamedTuple):
 
 
 class _Update(NamedTuple):
-    """The update of a variant at some lengths."""
+    """The part of a variant that runs once for each group, at some lengths. users_calls omits the optimizers."""
 
     variant: Variant
     calls: Compact
@@ -46,10 +47,10 @@ class Groups:
 
     def __init__(self, steps: Steps, step: Function) -> None:
         self._steps, self._step = steps, step
-        self._size = 0  # of the current group
+        self._size = 0  # This is the number of batches in the current group.
         self._first: _First
         self._rank_variants: dict[tuple[Variant, bool], Variant] = {}
-        self._update_variants: dict[Hashable, Variant] = {}  # by signature
+        self._update_variants: dict[Hashable, Variant] = {}  # The keys are results of Recording.signature.
         self._updates: dict[tuple[Variant, Point], _Update] = {}
 
     def take(self, phase: Phase, function: Function, batch: Batch, seed: int) -> tuple[Step | None, dict[Path, Leaf]]:
@@ -109,7 +110,7 @@ class Groups:
         return self._updates[key]
 
     def _with_values(self, part: Compact, step: Step) -> Recording:
-        """Returns a part of a step's recording with the scalars and the constants of that very step."""
+        """Returns a part of a variant's recording with one step's scalars and constants filled in."""
         values = np.append(step.values.scalars(), self._size)[part.scalars].tolist()
         scalars = [type(old)(new) for old, new in zip(part.recording.scalars, values)]
         constants = list(step.variant.recording.constants)

@@ -29,7 +29,7 @@ from .steps import Steps
 from .variants import Phase, Step
 
 _CHECKSUM_MASK = (1 << 24) - 1  # The journal has a checksum for every sample, so it gets only these bits.
-_UPDATE_STREAMS = 1 << 30  # Noise in an update must not repeat the random numbers of the next batch.
+_UPDATE_STREAMS = 1 << 30  # This offset keeps noise in an update from repeating the random numbers of the next batch.
 
 
 @dataclass
@@ -49,7 +49,7 @@ class Loop:
     dry_run: bool
     options: Mapping[str, Any]
     is_train: bool = False
-    """Whether train has made the loop, which then ignores existing gradients."""
+    """Whether the function train has made the loop. Such a loop ignores the gradients that exist before it."""
     resume: Any = None
     """The run, the checkpoint or the file that this run continues, as the user has named it."""
     trace_every_step: bool = False
@@ -58,7 +58,7 @@ class Loop:
     precision: Precision = "float32"
     devices: int = 1
     update: Callable[[int], Any] | None = None
-    """For train, applies the summed gradients of the given number of batches."""
+    """For train, a function that applies the summed gradients, given the number of batches in the sum."""
     batches_per_device: int = 1
     """The number of batches that each device takes before an update."""
 
@@ -96,7 +96,7 @@ class _Item(NamedTuple):
     accumulated: int = 0
     """The value of Position.accumulated after the call."""
     waits: bool = False
-    """Whether the call belongs to the next sample, so that a checkpoint before that one lacks its changes."""
+    """Whether the call's changes are journaled with the next sample, so that a checkpoint before it lacks them."""
 
 
 class Schedule:
@@ -110,9 +110,9 @@ class Schedule:
         self.samples = 0
         """The number of samples so far."""
         self.trained = 0
-        """The number of those that are training batches."""
+        """The number of samples that are training batches."""
         self.position = Position()
-        """The position that the journal has."""
+        """The position that was last written to the journal."""
         self.first_batch: int | None = None
         self.is_finished = False
         self.returned, self.keeping = Returned(), Keeping(loop.keep, loop.epochs)
@@ -121,12 +121,12 @@ class Schedule:
         self._batches = self._local_calls = 0
         self._data = self._traces = self._last_trace = 0
         self._evaluating: dict[Path, torch.nn.Module] | None = None
-        self._changes: dict[Path, Leaf] = {}  # that wait for the next sample
+        self._changes: dict[Path, Leaf] = {}  # These changes will be journaled with the next sample.
         self._items = self._all_items()
-        self._held: list[_Item] = []  # the item before which the last call of fill has stopped
+        self._held: list[_Item] = []  # The last call of fill has drawn this item, but not taken it.
 
     def fill(self, job: TrainingJob | None, is_full: Callable[[], bool]) -> None:
-        """Adds samples to a job until it is full or the run ends. Without a job, they are skipped."""
+        """Adds samples to a job until it is full or the run ends. Without a job, the samples are dropped."""
         held, self._held = self._held, []
         with self._progress("preparing") as bar:
             for item in itertools.chain(held, self._items):
@@ -140,7 +140,10 @@ class Schedule:
         self._warn_if_idle()
 
     def skip(self, calls: int, first_batch: int | None = None) -> None:
-        """Goes on without a job until the run has made some calls. It raises OtherData if the first batch is wrong."""
+        """Goes through the steps that an earlier job has trained, until the run has made a number of calls.
+
+        It raises OtherData if the checksum of the first batch is not the given one.
+        """
         with self._progress("skipping the trained steps") as bar:
             for item in itertools.islice(self._items, max(calls - self.samples - self._local_calls, 0)):
                 self._take(item, None)
@@ -178,7 +181,8 @@ class Schedule:
         self.samples += 1
         self.trained += item.phase == "train"
         self._batches += item.phase in ("train", "validation")
-        self._stream += item.phase != "update"  # Dropout then draws the same numbers on any number of devices.
+        # Updates take no random stream, so that dropout draws the same numbers on any number of devices.
+        self._stream += item.phase != "update"
         for tensor in batch.tensors:
             self._data = checksum(tensor, self._data)
         if self.first_batch is None:
@@ -217,9 +221,10 @@ class Schedule:
             self.keeping.end_epoch(epoch, range(first, self.samples), self.returned.metrics)
 
     def _audited(self, loader: Iterable[Any]) -> Iterator[Any]:
-        """Yields a loader's batches. If the user's code runs between two passes, it traces again at both ends.
+        """Yields one pass over a loader, and checks the traces around it if the user's code can run between passes.
 
-        The audit at the end tells a change during the pass, whose step is unknown, from one between two passes.
+        Such code may change something that no guard covers, so every trace must be confirmed again at the start of the
+        pass. The audit at the end finds a change during the pass, before that code could be blamed for it.
         """
         loop = self._loop
         if loop.validation is None and loop.after_epoch is None and type(loader) in (list, tuple, DataLoader):
@@ -229,12 +234,16 @@ class Schedule:
         length = _length_of(loader)
         for number, batch in enumerate(accelerated(loader), 1):
             yield batch
-            if number == length:  # A loader may prepare the next epoch after its last batch.
+            # A generator may prepare the next epoch after its last batch, so the audit comes before it resumes.
+            if number == length:
                 self.steps.traces.audit()
         self.steps.traces.audit()
 
     def _training_items(self, taken: int) -> Iterator[_Item]:
-        """Yields one epoch. With several devices, each takes consecutive batches, and an update follows the last."""
+        """Yields the training calls of one epoch, given the number of batches whose gradients are already summed.
+
+        With several devices, each takes consecutive batches, and an update follows the last device's.
+        """
         loop = self._loop
         if loop.update is None and loop.devices == 1:
             yield from (_Item("train", self._step, x, may_start_job=True) for x in self._audited(loop.loader))
@@ -243,7 +252,8 @@ class Schedule:
             rank = taken // loop.batches_per_device
             taken += 1
             group = taken if taken >= loop.devices * loop.batches_per_device else 0
-            if loop.devices == 1:  # One graph for the batch and the update need not store the gradients.
+            # If one graph has both the batch and the update, the device need not store the gradients.
+            if loop.devices == 1:
                 yield _Item("train", self._accumulate, (batch, group), may_start_job=True, accumulated=taken - group)
             else:
                 yield _Item("train", self._step, batch, rank, may_start_job=taken == 1)

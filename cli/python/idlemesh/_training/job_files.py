@@ -63,23 +63,25 @@ class TrainingJob:
         self.model = directory / MODEL_FILE
         self.inputs = dict(self.samples.inputs)
         self.labels: dict[str, str] = {}
-        """The labels that the job must have, once it is saved."""
+        """The labels with which to submit the job. The method save sets them."""
         self._devices = devices
-        self._kept: list[str] = []  # the variables that are saved even if no step uses them
+        self._kept: list[str] = []  # These variables are saved even if no step uses them.
         self._precision = precision
         self._uses = Uses(directory)
-        self._ranks = bytearray()  # of each sample
-        self._streams = packed("q")  # the number of each sample's stream of random numbers
-        self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}  # a graph, and a row of its sizes
-        self._exchanged: dict[str, Variable] = {}  # the variables that the samples of single ranks change
+        self._ranks = bytearray()  # This has the rank of each sample.
+        self._streams = packed("q")  # This has the random stream of each sample.
+        # For a variant at some lengths, this has the number of its graph and the row in that graph's table of sizes.
+        self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}
+        # The ranks must exchange these variables, because single ranks change them.
+        self._exchanged: dict[str, Variable] = {}
         # add_graphs sets these fields.
         self._program: Program
         self._tensors: list[str]
         self._variables: Mapping[str, Variable]
-        self._changing: dict[str, bool]  # says for each variable that changes whether it must stay finite
+        self._changing: dict[str, bool]  # This says for each variable that changes whether it must stay finite.
         self.read: set[str]
         """The variables that the steps read."""
-        self._pending: Collection[str]  # the gradients that a further job may read
+        self._pending: Collection[str]  # A further job may read these gradients.
 
     def close(self) -> None:
         self.samples.close()
@@ -113,7 +115,8 @@ class TrainingJob:
                 self._add_variant(variant, sorted(own), slots[variant], self._changing, lowered)
                 bar.update()
         for use in self._uses.distinct:
-            use.variant.graph = None  # It has been rewritten for this job.
+            # The graph was rewritten in place for this job, so a further job must lower it again.
+            use.variant.graph = None
         self.samples.finish(self._remaining_inputs(uses, slots, seed))
         if self._devices > 1:
             self._write_division()
@@ -121,7 +124,10 @@ class TrainingJob:
     def declare_variables(
         self, kept: Sequence[str], elements_of: Callable[[Variable], StateFile | torch.Tensor | None]
     ) -> list[Variable]:
-        """Gives the variables their first values, and returns them. The kept ones count even if no step changes them."""
+        """Declares the variables that the steps change, with their first values, and returns them.
+
+        Those in kept are declared even if no step changes them, so that the job's checkpoints have them.
+        """
         self._kept = list(filter(self._is_kept, kept))
         variables = [self._variables[name] for name in dict.fromkeys([*self._changing, *self._kept])]
         for variable in variables:
@@ -154,9 +160,9 @@ class TrainingJob:
         return 0 not in variable.shape and (not variable.is_gradient or name in self.read or name in self._pending)
 
     def _saved_name(self, variable: Variable) -> str:
-        """Returns the runner's name for a variable. It does not save one whose name starts with a dot.
+        """Returns the runner's name for a variable, which starts with a dot if checkpoints should leave it out.
 
-        Several devices take a checkpoint only after an update, so it needs none of the gradients that they add up.
+        A run on several devices takes checkpoints only after an update, so they need none of the summed gradients.
         """
         is_scratch = variable.is_gradient and variable.name in self._exchanged and variable.name not in self._pending
         return "." * is_scratch + variable.name
@@ -173,9 +179,11 @@ class TrainingJob:
         self.inputs[DIVISION_FILE].write_text(json.dumps(division))
 
     def _joined_uses(self) -> tuple[dict[Use, Use], dict[tuple[Variant, Point], GraphModule]]:
-        """Moves the steps that were recorded before their pattern was known into its variant, which saves their graphs.
+        """Maps each use of a variant to the use that should stand for it in the job.
 
-        It also returns the graphs that have been lowered already.
+        The first steps of a run with many lengths are recorded before their pattern is known, and get variants of their
+        own. They are moved to the pattern's variant, so that the job needs fewer graphs. The second result has the
+        graphs that have been lowered already.
         """
         variants = dict.fromkeys(use.variant for use in self._uses.distinct)
         with_pattern = [variant for variant in variants if variant.pattern is not None]
@@ -200,7 +208,7 @@ class TrainingJob:
         changing: Mapping[str, bool],
         lowered: Mapping[tuple[Variant, Point], GraphModule],
     ) -> None:
-        """Adds the graphs of a variant, which is one unless its lengths need several."""
+        """Adds a variant to the model. That takes one graph, unless its lengths cannot share one."""
         assigned = variant.part.assigned
         whole = sum(name in self._tensors for name in variant.part.results)
 
@@ -273,7 +281,7 @@ class TrainingJob:
 
 
 def _place_among(variant: Variant, others: Sequence[Variant]) -> tuple[Variant, Point] | None:
-    """Returns a variant with a pattern that gives another's recording, and the point at which it does."""
+    """Returns one of the other variants whose pattern describes a variant's recording, and that recording's point."""
     recording = variant.recording
     sizes = tuple(size for x in recording.inputs if x.source == "batch" for size in x.layout.shape)
     for other in others:

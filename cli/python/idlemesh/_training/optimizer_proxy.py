@@ -22,11 +22,12 @@ from .._capture.recorder import Recorder, Variables
 from .._capture.snapshot import Leaf, value_leaf
 
 Group = dict[str, Any]
-KERNEL_OPTIONS = ("fused", "capturable")  # These select kernels of CUDA, or its capture of graphs.
+# These options select CUDA's kernels or its graph capture, so they are turned off for a recording.
+KERNEL_OPTIONS = ("fused", "capturable")
 
 
 def can_have_proxy(optimizer: torch.optim.Optimizer) -> bool:
-    """Reports whether everything that an optimizer computes from is in its groups and in flat dicts of state."""
+    """Reports whether an optimizer can be copied, because all that it uses is in its groups and flat dicts of state."""
     own = {name: x for name, x in vars(optimizer).items() if name not in ("param_groups", "state", "defaults")}
     has_own_step = "step" in own and not hasattr(own.pop("step"), "_wrapped_by_lr_sched")
     is_plain = all(type(x) in PRIMITIVES or isinstance(x, dict) and not x for x in own.values())
@@ -42,6 +43,7 @@ def copy_settings(group: Group) -> Group:
 
 
 def _is_on_device(x: Any) -> bool:
+    """Reports whether a value of an optimizer is a tensor that the mesh computes, and not a counter or a setting."""
     return isinstance(x, torch.Tensor) and (x.dim() > 0 or is_stale(x))
 
 
@@ -68,7 +70,7 @@ class _OwnTensors:
 
 
 class ProxyStep(NamedTuple):
-    """What the proxies have done in one step."""
+    """What proxies have done in one step: a value that identifies their calls, and the scalars of those calls."""
 
     signature: Hashable
     scalars: Array
@@ -93,7 +95,7 @@ class ProxyOptimizer:
 
         self._proxy = object.__new__(type(optimizer))
         vars(self._proxy).update(vars(optimizer), state=defaultdict(dict))
-        self._kinds: list[tuple[tuple[int, ...], int, Placeholder]] = []  # the members, the group and the stand-in
+        self._kinds: list[tuple[tuple[int, ...], int, Placeholder]] = []  # Each item is one kind of parameter.
         for members in kinds.values():
             parameter = self._parameters[members[0]]
             stand_in = _like(parameter).requires_grad_(parameter.requires_grad)
@@ -102,7 +104,8 @@ class ProxyOptimizer:
             self._proxy.state[stand_in] = {key: _like(x) for key, x in state.items() if _is_on_device(x)}
             self._proxy.state[stand_in] |= _counters(state)
             self._kinds.append((tuple(members), numbers[members[0]], stand_in))
-        self._committed: dict[tuple[int, ...], dict[str, Any]] = {}  # the counters of each kind
+        # This has the counters of each kind, by its members.
+        self._committed: dict[tuple[int, ...], dict[str, Any]] = {}
 
     def step(self, groups: Sequence[Group], with_gradient: frozenset[int]) -> ProxyStep | None:
         """Takes a step with the given settings, and changes them as the optimizer would.
@@ -153,23 +156,23 @@ def _like(tensor: torch.Tensor) -> Any:
 
 @dataclass(frozen=True)
 class ScalarMapping:
-    """Says which scalar of the proxies each scalar of the traced optimizers equals.
+    """Maps the scalars of the traced optimizers to those of their proxies, so that the proxies can predict them.
 
-    It pairs them by their values in one step. Several of the proxies' may be equal there by chance, so it holds only
-    for the steps in which those are all still equal.
+    It pairs the scalars by their values in one recorded step. Several scalars of the proxies may be equal there by
+    chance, so the mapping holds only for the steps in which those are all still equal.
     """
 
     signature: Hashable
     first_equal: Array
     """For each scalar of the proxies, the index of the first one with the same value."""
     targets: Array
-    """Indices into Recording.scalars."""
+    """The index in Recording.scalars of each scalar that the optimizers compute."""
     sources: Array
     """For each target, an index into the scalars of the proxies."""
 
     @staticmethod
     def of(proxies: ProxyStep, scalars: Sequence[float], targets: Sequence[int]) -> "ScalarMapping | None":
-        """Returns None if the optimizers have a scalar that the proxies lack."""
+        """Pairs the scalars at the targets with those of the proxies. It returns None if one has no equal there."""
         first: dict[float, int] = {}
         first_equal = [first.setdefault(value, i) for i, value in enumerate(proxies.scalars.tolist())]
         if not all(scalars[target] in first for target in targets):
@@ -180,7 +183,10 @@ class ScalarMapping:
         )
 
     def predict(self, proxies: ProxyStep, earlier: Array) -> Array | None:
-        """Returns the scalars of a step from those of an earlier one, or None if the proxies have gone another way."""
+        """Returns an earlier step's scalars with the proxies' new values filled in.
+
+        It returns None if the proxies have made other calls than when the mapping was made.
+        """
         if proxies.signature != self.signature or not np.array_equal(
             proxies.scalars[self.first_equal], proxies.scalars
         ):

@@ -49,7 +49,10 @@ class OptimizerEffects:
 
     calls: list[StepCall] = field(default_factory=list)
     order: list[tuple[Path, Any]] = field(default_factory=list)
-    """The same calls as the user's code has made them, with a scheduler's arguments."""
+    """The same calls as an audit compares them.
+
+    Each has a scheduler's arguments, or else the number of the user's own ATen calls before the optimizer's step.
+    """
     optimizer_calls: set[int] = field(default_factory=set)
     """The indices into Recording.calls of what the optimizers have done."""
     rows: list[Array] = field(default_factory=list)
@@ -57,14 +60,14 @@ class OptimizerEffects:
     changes: dict[Path, Leaf] = field(default_factory=dict)
     """The changes to the fused optimizers' state, for the journal."""
     states: dict[str, torch.Tensor] = field(default_factory=dict)
-    """The new value of each of their variables, while a step is recorded."""
+    """The new value of each state variable of the fused optimizers, while a step is recorded."""
     traced: list[tuple[StepCall, list[Group]]] = field(default_factory=list)
     """The recorded steps of traced optimizers, with the settings that they had."""
     traced_scalars: list[int] = field(default_factory=list)
-    """The indices into Recording.scalars of what those have computed."""
+    """The indices into Recording.scalars of the numbers that the traced optimizers have computed."""
     proxies: list[ProxyStep | None] = field(default_factory=list)
     obstacle: Cause | None = None
-    """Why calling their steps again would not repeat what the step has done with them."""
+    """Why the step cannot be replayed by only calling the step methods again, or None if it can."""
 
     @property
     def is_repeatable(self) -> bool:
@@ -79,7 +82,7 @@ class OptimizerEffects:
 
 
 def _only_settings(x: Any, found: dict[str, Any]) -> dict[str, Any]:
-    """Keeps a snapshot of schedulers and parameter groups away from the model."""
+    """Limits a snapshot of schedulers and parameter groups, so that it does not follow them into the model."""
     is_model = isinstance(x, list) and x and isinstance(x[0], torch.nn.Parameter)
     return {} if is_model or callable(x) or isinstance(x, torch.optim.Optimizer) else found
 
@@ -103,16 +106,19 @@ class Optimizers:
         self._optimizers = {path: x for path, x in snapshot.instances(torch.optim.Optimizer) if is_optimizer(x)}
         self._fused = {path: FusedOptimizer(x) for path, x in self._optimizers.items() if is_fused(x)}
         self._schedulers = dict(snapshot.instances(LRScheduler))
-        self._updated: set[int] = set()  # the IDs of the parameters that have had a gradient in a step
+        self._updated: set[int] = set()  # This has the IDs of the parameters that have had a gradient in a step.
         self._identities = _identities(snapshot)
         self._sizes = self._group_counts()
-        self._journaled: set[str] = set()  # the variables of fused optimizers whose places the journal has
+        # The journal already says where these state variables of fused optimizers belong.
+        self._journaled: set[str] = set()
         self._is_probing = False
         self.has_trained = False
         """Whether an optimizer has had a learning rate other than zero."""
         self._subclasses: dict[Path, type] = {}
         self._active: tuple[Recorder, OptimizerEffects]
-        self._depth = 0  # of the calls that can be repeated
+        # This is positive within the optimizers' and schedulers' own methods, whose uses of attributes are not the
+        # user's.
+        self._depth = 0
         self.settings = self._look()
         """The optimizers' parameter groups and the schedulers, as of the last refresh."""
         self.leaves = self._leaves()
@@ -172,7 +178,11 @@ class Optimizers:
         return list(dict.fromkeys(self._state.name_of(p) or "?" for p in missed))
 
     def repeat(self, calls: Sequence[StepCall], accept: Callable[[OptimizerEffects], bool]) -> OptimizerEffects | None:
-        """Makes the calls of an earlier step again. If they no longer fit or are not accepted, it undoes them."""
+        """Calls the step methods that a recorded step has called, and returns their effects.
+
+        If the recorded buckets no longer fit, or the function accept rejects the effects, it undoes the calls and
+        returns None.
+        """
         step, rewind = OptimizerEffects(), self._rewinder()
         if not self._make_calls(calls, step) or not accept(step):
             self.settings.restore()
@@ -195,9 +205,9 @@ class Optimizers:
         return True
 
     def reachable_changes(self, before: View) -> list[str]:
-        """Names the Python values that a step has changed, and that the code of these objects can read.
+        """Names the Python values that a step has changed, and that a scheduler's or an optimizer's code can read.
 
-        A replay calls their step methods before it applies the side effects, so they would read the old values.
+        A replay calls the step methods before it applies the side effects, so those methods would read the old values.
         """
         if not changed_names(before.leaves, self._state.view.leaves):
             return []
@@ -220,7 +230,10 @@ class Optimizers:
 
     @contextmanager
     def probing(self, steps_schedulers: bool = False) -> Iterator[None]:
-        """Sets the fused optimizers back afterwards. By default schedulers take no step, since none may be left."""
+        """Surrounds a trial, and restores the fused optimizers' counts afterwards.
+
+        Unless steps_schedulers is set, the schedulers take no step, because one at the end of its schedule may raise.
+        """
         journaled = set(self._journaled)
         self._is_probing = not steps_schedulers
         rewind = self._rewinder()
@@ -231,7 +244,10 @@ class Optimizers:
             rewind()
 
     def prepare_recording(self, with_proxies: bool) -> None:
-        """Brings the traced optimizers up to date, and makes new proxies if step_proxies will be called."""
+        """Copies the proxies' counters to the traced optimizers, so that a step can be recorded.
+
+        With with_proxies, it also makes new proxies for step_proxies.
+        """
         for proxy in self._proxies.values():
             proxy.write_back()
         self._proxies = {}
@@ -256,10 +272,13 @@ class Optimizers:
 
     @contextmanager
     def watching(self, recorder: Recorder, step: OptimizerEffects) -> Iterator[None]:
-        """Replaces the steps of the optimizers and the schedulers, and notices every other use of them."""
+        """Intercepts the step methods of the optimizers and the schedulers while the user's step is recorded.
+
+        It notes their effects in the argument step. Any other use of those objects keeps the step from being replayed.
+        """
         view = self._state.view
         view.on_host.update(id(found.tensor) for found in self.settings.tensors)
-        # A step can change a parameter group unnoticed if it has a reference of its own.
+        # If the user's code has its own reference to a parameter group, it can change the group without being noticed.
         for key, (path, x) in self.settings.objects.items():
             if key in view.snapshot.objects and isinstance(x, (dict, list)) and x:
                 alias = name_of(view.snapshot.objects[key][0])
@@ -298,7 +317,7 @@ class Optimizers:
         return self._subclasses[path]
 
     def _note_use(self, path: Path, name: str) -> None:
-        """Keeps the step from being skipped, because no guard covers an attribute that changes with every step."""
+        """Marks the step as one that cannot be replayed, because it uses an attribute that no guard covers."""
         step = self._active[1]
         if step.obstacle is None:
             text = f"the step uses {name_of(path)}.{name}; leave the settings to a scheduler or to the loader"
@@ -443,7 +462,10 @@ def _is_plain(argument: Any) -> bool:
 
 
 def _places(variable: Variable) -> dict[Path, Leaf]:
-    """Describes a fused optimizer's entry for a parameter. Adam's has two tensors, and also counts its steps."""
+    """Returns the journal's leaves for a fused optimizer's state of one parameter.
+
+    They say which row of the stacked variable belongs under which key. Adam's state also has a count of steps.
+    """
     paths = variable.paths
     labels = ("['step']",) * (len(paths) > 1) + tuple(path[-1] for path in paths)
     rows = {path: ("variable", variable.name, str(variable.dtype), row) for row, path in enumerate(paths)}

@@ -33,27 +33,30 @@ class NothingLeft(InvalidInput):
 
 
 class Preparation:
-    """A run in the making. Outside the context tracing, the user's objects are as they were."""
+    """A run whose jobs are being written. Outside the context tracing, the user's objects are as they were."""
 
     def __init__(self, loop: Loop, checkpoint: Checkpoint | None = None, finishes: bool = False) -> None:
-        """The run follows the checkpoint as a further stage, or finishes the checkpoint's own run."""
+        """With a checkpoint, the run is a further stage, unless finishes says that it completes the checkpoint's run.
+        """
         self.loop, self._checkpoint, self._finishes = loop, checkpoint, finishes
         self._state = State(loop.roots)
         self._generators = Generators(self._state.backup(), {"loader": loop.loader, "validation": loop.validation})
         self._has_gradients = torch.is_grad_enabled()
-        self._position: Snapshot | None = None  # the objects after the last sample so far
-        self._random: dict[str, str] = {}  # the generators there
-        self._users_leaves: Mapping[Path, Leaf] = {}  # the objects as the user has got them back
-        self._users_tensors: Mapping[Path, torch.Tensor] = {}  # before a checkpoint has replaced some by stand-ins
+        self._position: Snapshot | None = None  # These are the objects after the last sample so far.
+        self._random: dict[str, str] = {}  # These are the random generators' states after that sample.
+        self._users_leaves: Mapping[Path, Leaf] = {}  # These are the objects as they were last given back to the user.
+        # These are the user's own tensors, from before a checkpoint has replaced some by stand-ins.
+        self._users_tensors: Mapping[Path, torch.Tensor] = {}
         self._frozen: dict[str, int] = {}
         self.lines: Sequence[str] = ()
         """The metrics of the run's samples before the next job."""
         self.kept: dict[str, Place] = {}
-        """The checkpoints that the jobs of those samples have kept."""
+        """The checkpoints that the run's earlier jobs have kept."""
         self.spans: list[Span] = []
-        self._carried: Mapping[str, Callable[[], Elements] | StateFile] | None = None  # the variables after them
+        # These are the variables after the earlier jobs.
+        self._carried: Mapping[str, Callable[[], Elements] | StateFile] | None = None
         self.resumed_job = checkpoint.job if checkpoint else ""
-        self._saved: Header  # of the newest job
+        self._saved: Header  # This is the header of the job that was saved last.
         # The first use of tracing sets these fields.
         self.schedule: Schedule
         self.first_settings: Snapshot
@@ -83,6 +86,7 @@ class Preparation:
         self.schedule.steps.allow_loading()
 
     def _begin(self, objects: Snapshot, stack: ExitStack) -> None:
+        """Sets the objects up for the run's first step, or for the step after the checkpoint that it finishes."""
         loop, state, checkpoint = self.loop, self._state, self._checkpoint
         users_random = self._generators.states()
         self._users_tensors = {found.path: found.tensor for found in objects.tensors}
@@ -101,7 +105,7 @@ class Preparation:
         steps = self.schedule.steps
         state.changing.update(
             v.name for v in state.variables.values() if start.is_stand_in(v)
-        )  # Python cannot read it.
+        )  # The elements of a stand-in are made up, so Python must not read them.
         self.first_settings = steps.optimizers.settings
         header.hosts, header.settings = steps.optimizers.descriptions(), list(steps.optimizers.numbers().items())
         header.inherited = steps.journal.initial_leaves(start.inherited)
@@ -117,6 +121,7 @@ class Preparation:
                 raise
 
     def _return(self, objects: Snapshot, stack: ExitStack) -> None:
+        """Brings the objects back to the last sample, after the user has had them between two parts of a stream."""
         changed = changed_names(self._users_leaves, objects.leaves)
         if changed:
             warn(f"changing {listed(changed)} has no effect on a run that has started; stop the run, and resume it")
@@ -151,6 +156,7 @@ class Preparation:
         self.lines, self.kept, self.spans = checkpoint.lines, checkpoint.kept, checkpoint.spans
 
     def _compare(self, checkpoint: Checkpoint, trained: int) -> None:
+        """Refuses a resumed call whose data differs from the run's, and warns if its values or operations do."""
         schedule, reached = self.schedule, self.schedule.position
         if reached.data != checkpoint.position.data or schedule.samples != len(checkpoint.lines):
             raise InvalidInput(
@@ -255,7 +261,10 @@ class Preparation:
         )
 
     def _used_generators(self, earlier: Header) -> dict[str, tuple[str, str, Sequence[int]]]:
-        """Leaves out the generators that no run has drawn from, since the provider can read the journal."""
+        """Returns the random generators' states for a header.
+
+        It leaves out the generators that no run has drawn from, since the provider can read the journal.
+        """
         used: dict[str, tuple[str, str, Sequence[int]]] = {}
         for name, last in self._generators.states().items():
             first = self._first_random[name]

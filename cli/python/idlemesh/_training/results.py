@@ -26,7 +26,7 @@ class Returned:
     def __init__(self) -> None:
         self.metrics: dict[str, None] = {}
         self.tensors: dict[str, str] = {}
-        """The type of each."""
+        """The dtype of each tensor that the validation returns, by its name."""
 
     def convert(self, result: Any, is_validation: bool) -> dict[str, torch.Tensor]:
         """Returns a recording's results, with the metrics first. A single number is the loss."""
@@ -66,12 +66,16 @@ def download_tensors(job: str, outputs: int) -> list[SampleTensor]:
 def tensors_of(
     checkpoint: Checkpoint, known: Mapping[str, Sequence[SampleTensor]]
 ) -> dict[str, dict[int, list[torch.Tensor]]]:
-    """Returns the tensors of each complete validation, by name and epoch. Those of some jobs may be known already."""
+    """Returns the tensors of each complete validation, by name and epoch.
+
+    known has the tensors that were downloaded already, by the ID of their job.
+    """
     kinds = checkpoint.header.tensors
     if not kinds or not checkpoint.job:
         return {}
     epochs = _epochs(checkpoint.lines)
-    lost = {epoch for sample, epoch in epochs.items() if sample < checkpoint.spans[0].first}  # A file has no tensors.
+    # The run may have been resumed from a file, which has no validation tensors.
+    lost = {epoch for sample, epoch in epochs.items() if sample < checkpoint.spans[0].first}
     erased: set[int] = set()
     found: dict[str, dict[int, list[torch.Tensor]]] = {name: {} for name, _ in kinds}
     for span in checkpoint.spans:
@@ -92,7 +96,7 @@ def tensors_of(
 
 
 def _of_job(job: str, outputs: int, known: Mapping[str, Sequence[SampleTensor]]) -> Sequence[SampleTensor] | None:
-    """Returns None if the job's outputs are gone."""
+    """Returns the validation tensors of one job, or None if the job's outputs are gone."""
     if job in known:
         return known[job]
     try:

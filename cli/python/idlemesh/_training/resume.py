@@ -2,7 +2,9 @@
 
 A further stage starts from the checkpoint's values. A call that finishes an interrupted run starts from the values
 before that run instead, and repeats its Python code up to the checkpoint, since only that brings a loader there.
-Neither writes to the user's tensors. Those stand in for the checkpoint's, which may stay on the mesh.
+
+Neither writes to the user's tensors. Recording needs no elements, so the user's tensors serve as *stand-ins* for the
+checkpoint's, which may stay on the mesh.
 """
 
 import hashlib
@@ -32,13 +34,14 @@ _MAX_CARRIED_ELEMENTS = 1 << 16  # A larger parameter that the user has frozen a
 
 
 class Start:
-    """What a run starts from. The caller must set the objects back afterwards."""
+    """What a run starts from. Its methods change the user's objects, which the caller must restore afterwards."""
 
     def __init__(self, loop: Loop, objects: Snapshot, generators: Generators) -> None:
         self._loop, self._generators = loop, generators
         self._loaded = origins.origin_of(found.tensor for found in objects.tensors)
         self._checkpoint: Checkpoint | None = None
-        self._sources: dict[int, Source] = {}  # by the ID of a stand-in
+        # This says which of the checkpoint's tensors each stand-in is for, by its ID.
+        self._sources: dict[int, Source] = {}
         self.loader: Loader | None = None
         self.header = Header(key=secrets.token_hex(8), plan=(loop.epochs, loop.length), seed=_seed_of(loop))
         self.inherited: Collection[Path] = ()
@@ -68,7 +71,11 @@ class Start:
         self._succeed(run)
 
     def rewind(self, checkpoint: Checkpoint, calls: int) -> None:
-        """Starts an interrupted run again. What the user has changed after a load takes effect after the calls."""
+        """Sets the objects back to the start of an interrupted run, so that its Python code can be repeated.
+
+        calls is the number of calls up to the checkpoint. What the user has changed since loading that checkpoint takes
+        effect after those calls.
+        """
         run, finder = Origin.of(checkpoint), Finder(self._loop.roots)
         settings = dict(run.header.settings)
         current = edits.current_leaves(settings | run.leaves, finder)
@@ -128,7 +135,7 @@ class Start:
         self._sources = {id(tensor): source for source, tensor in self.loader.tensors.items()}
 
     def _succeed(self, run: Origin) -> None:
-        """Takes over the parts of a checkpoint that the objects cannot hold."""
+        """Continues from an earlier run in what the objects cannot hold, such as its seed and its random streams."""
         loop, earlier = self._loop, run.header
         self.header = replace(
             self.header,
@@ -178,7 +185,7 @@ class Start:
 
 
 def _whole(variable: Variable, sources: list[Source | None]) -> str | None:
-    """Names the checkpoint's variable if all of a variable's tensors come from one, in their order."""
+    """Returns the name of the checkpoint's variable that can be used unchanged as a variable's first value, or None."""
     rows = range(len(sources)) if variable.is_stacked else [None]
     first = sources[0]
     return first.name if first and sources == [Source(first.name, row) for row in rows] else None
@@ -198,7 +205,10 @@ def _warn_of_edits(paths: Iterable[Path]) -> None:
 
 
 def _has_advanced(checkpoint: Checkpoint, current: Mapping[Path, Leaf]) -> bool:
-    """Reports whether the whole schedule is at the checkpoint, or at the run's end, where train leaves it."""
+    """Reports whether the user's schedulers and rates are not at the run's start, but at the checkpoint or the end.
+
+    train advances them to the end when it submits a run, and that must not count as an edit of the user's.
+    """
     hosts = dict(checkpoint.header.hosts)
     changing = (path for path in current if path in checkpoint.leaves)
     paths = (path for path in changing if is_below(path, hosts) and is_plain_value(current[path]))
@@ -210,7 +220,10 @@ def _has_advanced(checkpoint: Checkpoint, current: Mapping[Path, Leaf]) -> bool:
 
 
 def _compute_in_float32(paths: Iterable[Path], finder: Finder) -> None:
-    """Makes Python round its arithmetic on results of item as the mesh has, until they are on the mesh again."""
+    """Turns the Python floats at some paths, which the mesh has computed, into NumPy's float32.
+
+    Python then rounds its arithmetic on them as the mesh would have, so a resumed run gives the bits of an uncut one.
+    """
     for path in paths:
         owner, number = finder.find(path[:-1]), finder.find(path)
         if type(number) is float and not isinstance(owner, tuple):

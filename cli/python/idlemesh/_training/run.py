@@ -111,8 +111,8 @@ class Run(Job):
         self.tensors: dict[str, dict[int, list[torch.Tensor]]] = {}
         """The tensors that validate has returned: for each name and each epoch from 1 on, those of all batches."""
         self._tensors_by_job: dict[str, list[SampleTensor]] = {}
-        self._objects: Mapping[str, Any] = {}  # see Checkpoint.objects
-        self._first_lines: Sequence[str] = ()  # the metrics of the run that this one finishes
+        self._objects: Mapping[str, Any] = {}  # Checkpoint.objects describes this field.
+        self._first_lines: Sequence[str] = ()  # These are the metrics of the run that this one finishes.
         self._scheduler = scheduler
         self._roots = roots_of_model(model, optimizer, scheduler) if state is None else roots_of_state(state)
         self._holds_back = True  # Another process cannot know.
@@ -120,7 +120,7 @@ class Run(Job):
         self._restore_schedule: Callable[[], None] | None = None
         self._has_parts = True  # Another process cannot know.
         self._stream: Stream | None = None
-        self._ended_as: str | None = None  # "stopped" or "cancelled", if this process has ended a streamed run
+        self._ended_as: str | None = None  # This is "stopped" or "cancelled" if this process has ended a streamed run.
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_objects": {}}  # These may be functions, which pickle refuses.
@@ -180,7 +180,7 @@ class Run(Job):
         self._stream = None
 
     def _feed(self, status: JobStatus) -> bool:
-        """Reports whether another part follows a job that has ended, and submits it."""
+        """Submits the next part of a streamed run after a job has ended, and reports whether there is one."""
         part = part_of(status)
         if part is None or self._ended_as is not None:
             return False
@@ -349,7 +349,10 @@ class Run(Job):
         return has_finished(self.status())
 
     def _checkpoint(self, which: Which, status: JobStatus | None, is_whole: bool) -> "Checkpoint":
-        """Gets a checkpoint. The status of the newest job saves a query."""
+        """Returns a checkpoint. A caller that has the newest job's status passes it, to save a query.
+
+        Unless is_whole is set, large tensors are downloaded only when they are read.
+        """
         check_torch()
         from .._checkpoint import archive
         from .._checkpoint.download import kept_checkpoint, latest_checkpoint
@@ -384,7 +387,8 @@ class Run(Job):
         self.validation_losses = self.metrics.get(VALIDATION_PREFIX + "loss", [])
         if status is None or not status.get("no_retention") or status["ended"] is None:
             return
-        if self._ended_as or not is_paused(status):  # The mesh has had the only copy until now.
+        # With no_retention, the job was kept only until its state was loaded.
+        if self._ended_as or not is_paused(status):
             meshctl.run("job", "erase", "--", job)
 
     def _load_checkpoint(self, checkpoint: "Checkpoint") -> None:

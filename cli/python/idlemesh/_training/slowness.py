@@ -18,8 +18,8 @@ from .._capture.recording import Recording
 from .._capture.snapshot import leaf_of
 from .._capture.state import State
 
-_LONG = 60  # seconds that the remaining traces must take
-_UNKNOWN_LENGTH = 1000  # steps, for which the time is given if the loader has no length
+_LONG = 60  # The warning appears only if the remaining recordings would take this many seconds.
+_UNKNOWN_LENGTH = 1000  # If the loader has no length, the warning gives the time for this many steps.
 
 Detector = Callable[[], Callable[[], Any]]
 """Is called before a step, and returns a function that reports whether something has happened since."""
@@ -32,9 +32,9 @@ class Cause:
     text: str
     location: Location = ()
     detector: Detector | None = field(default=None, compare=False)
-    """Finds the location, if that is not known."""
+    """A way to find the source line while a later step runs, if the location is not known yet."""
     patience: int = 4
-    """The number of traces with this cause that a run may need to settle."""
+    """The number of recordings with this cause that are normal at the start of a run, and get no warning."""
 
 
 NEW_SHAPES = Cause("the batches have ever new shapes that cannot share a trace; pad them to a few sizes", patience=40)
@@ -75,7 +75,7 @@ def change_of(state: State, path: Path) -> Cause:
 
 
 class Slowness:
-    """Counts the traces of a run by their causes. It warns at most once."""
+    """Counts the recorded steps of a run by their causes. It warns at most once."""
 
     def __init__(self, length: int | None) -> None:
         self._length = length
@@ -108,7 +108,10 @@ class Slowness:
 
     @contextmanager
     def locating(self) -> Iterator[None]:
-        """Follows a step line by line if the next warning needs its location, unless a debugger does so already."""
+        """Traces a step line by line with sys.settrace, if the warning still needs to find the line that causes it.
+
+        It does nothing under a debugger, which uses the same hook.
+        """
         if self._sought is None or self._sought.detector is None or sys.gettrace() is not None:
             yield
             return

@@ -57,7 +57,7 @@ def start_prepared(ready: Prepared, run: Run, configuration: Mapping[str, Any]) 
         return run
     run.id = submit_job(preparation, ready.job, configuration)
     run._has_parts, run._first_lines = False, preparation.lines
-    # train advances its scheduler at once, and wait sets it back if the run fails.
+    # train leaves the scheduler at the end of the run as soon as it submits. Run.wait restores it if the run fails.
     if loop.is_train and loop.resume is None:
         preparation.schedule.steps.optimizers.settings.restore()
         run._restore_schedule = preparation.first_settings.restore
@@ -87,7 +87,10 @@ def _start_stream(loop: Loop, run: Run) -> Run:
 
 
 def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
-    """Returns a run in the making. If that finishes a run from its latest checkpoint, it also returns its status."""
+    """Returns the preparation of a loop.
+
+    If the loop finishes an earlier run from its latest checkpoint, the second result is that run's status.
+    """
     if loop.resume is None:
         return Preparation(loop), None
     earlier, name = resumed_run(loop.resume)
@@ -122,7 +125,7 @@ def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
 
 
 def _await_end(run: Run) -> JobStatus:
-    """Returns the last status of a run's newest job. It raises a failure that the caller cannot have known of."""
+    """Returns the final status of a run's newest job. If it has to wait for that, it raises the job's failure."""
     status = run._job_status()
     return status if status["ended"] is not None else Job(status["job"]).wait()
 

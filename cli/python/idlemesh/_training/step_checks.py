@@ -12,7 +12,7 @@ from .._capture.recording import schema_of
 from .._capture.state import State, View
 from .variants import Phase
 
-_MAX_GROWTH = 3  # steps in which a list may gain a tensor
+_MAX_GROWTH = 3  # A list or a dict may gain a tensor in this many steps.
 
 
 class StepChecks:

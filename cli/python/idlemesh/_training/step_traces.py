@@ -27,9 +27,9 @@ class StepGraph:
     point: Point
     values: StepValues
     checksum: int
-    """Identifies what the user's code has done."""
+    """A checksum of the step's operations, with which a resumed run checks that it does the same."""
     mapping: ScalarMapping | None = None
-    """Where the scalars of its traced optimizers come from, if it has such."""
+    """Predicts the scalars of the step's traced optimizers. It is None if there are none, or if that is impossible."""
 
 
 @dataclass
@@ -39,11 +39,11 @@ class StepEffects:
     calls: tuple[StepCall, ...]
     """The steps of optimizers and schedulers, which are made again for every reuse."""
     fingerprint: bytes
-    """The hash of all other objects after the step."""
+    """The hash of the user's objects after the step, without the optimizers' settings and the schedulers."""
     taken: int
     """The number of steps that the run had taken. The previews of one data-parallel group share it."""
     after: View | None = None
-    """Those objects themselves, which only a confirmed trace keeps."""
+    """The view of the objects after the step, which only a confirmed trace keeps."""
 
 
 StepTrace = Trace[StepGraph, StepEffects]
@@ -55,7 +55,7 @@ def recorded_step(trace: StepTrace, effects: OptimizerEffects) -> Step:
 
 
 def replayed_step(trace: StepTrace, guards: Guards, effects: OptimizerEffects) -> Step:
-    """Returns another step that a trace serves, once the optimizers and the schedulers have taken theirs."""
+    """Returns a step that replays a trace, given the effects of calling its optimizers and schedulers again."""
     graph = trace.graph
     scalars = predict_scalars(trace, guards, effects) if effects.proxies or guards.specialization else None
     values = graph.values if scalars is None else graph.variant.host_values.add_scalars(scalars, graph.values.constants)
@@ -69,7 +69,7 @@ def _step(graph: StepGraph, guards: Guards, values: StepValues, effects: Optimiz
 
 
 def predict_scalars(trace: StepTrace, guards: Guards, effects: OptimizerEffects) -> Array | None:
-    """Returns the scalars of another step that a trace serves, or None if they are not known."""
+    """Returns the scalars of a step that replays a trace, or None if the proxies cannot predict them."""
     scalars = trace.graph.values.scalars()
     if guards.specialization is not None:
         scalars = guards.specialization.dynamic.scalars_at(guards.specialization.point, scalars)
@@ -80,9 +80,10 @@ def predict_scalars(trace: StepTrace, guards: Guards, effects: OptimizerEffects)
 
 
 def predicts(optimizers: Optimizers, later: StepTrace, effects: OptimizerEffects, earlier: StepTrace) -> bool | None:
-    """Reports whether replaying an earlier trace would have given a recorded step, or None if that proves nothing.
+    """Reports whether replaying the earlier trace would have given the later one, which has just been recorded.
 
-    It also gives the later trace its ScalarMapping, for which the optimizers' proxies must take the recorded step.
+    It returns None if the two cannot be compared, or if their agreement proves nothing because they are previews of one
+    group. It also sets the later trace's ScalarMapping, for which it lets the proxies take the recorded step.
     """
     is_preview, recorded = later.guards.is_preview, later.graph.values.scalars()
     if not is_preview:

@@ -1,7 +1,8 @@
 """Goes through the steps of a run on this machine, without computing them.
 
 A step replays a trace if the cache has a confirmed one for its frame, and skips the user's code. Any other step is
-recorded, so whatever changes from step to step is carried: its numbers become inputs, and its branches variants.
+recorded, so whatever changes from step to step reaches the mesh: a changing number becomes an input of the graph, and
+each branch gets a variant.
 """
 
 import functools
@@ -36,7 +37,7 @@ from .step_checks import StepChecks
 from .step_traces import StepEffects, StepGraph, StepTrace, predict_scalars, predicts, recorded_step, replayed_step
 from .variants import Phase, Step, Variant, Variants
 
-_MANY_CALLS = 2000  # in a step whose comparison takes seconds
+_MANY_CALLS = 2000  # Comparing a step with more calls than this takes seconds, so the user is told.
 
 
 class Steps:
@@ -54,15 +55,16 @@ class Steps:
         self.traces = TraceCache[StepGraph, StepEffects](Auditor("the step", "steps", length), reuses)
         self._compares, self._reuses, self._divides = compares, reuses, divides
         self._slowness = Slowness(length)
-        self._trained = 0  # batches
-        self._taken = 0  # steps of all phases, without previews
-        self._has_skipped = False  # since the last recording
+        self._trained = 0  # This counts the training batches.
+        self._taken = 0  # This counts the steps of all phases, without previews.
+        self._has_skipped = False  # This is true if a step has been replayed since the last recording.
         self._last_change: Path | None = None
 
     def take(self, phase: Phase, function: Function, batch: Batch, seed: int) -> tuple[Step | None, dict[Path, Leaf]]:
-        """Takes one step, and returns it with its changes and the loader's. A callback may give the mesh no step.
+        """Takes one step, and returns it with the changes that it and the loader have made to the objects.
 
-        The seed is for the random numbers that the step draws on this machine.
+        The step is None for a callback between epochs that changes no tensor. The seed is for the random numbers that
+        the step draws on the client.
         """
         outside = self.outside_changes()
         self._trained += phase == "train" and not self._divides
@@ -84,9 +86,10 @@ class Steps:
         return step, changes
 
     def preview(self, function: Function, batch: Batch, seed: int) -> tuple[Step, dict[Path, Leaf]]:
-        """Returns the training step that a batch would take now, with the loader's changes.
+        """Returns the training step that a batch would take now, with the loader's changes to the objects.
 
-        Only the random generators advance. The step's values need not hold for the calls of its optimizers.
+        The step is undone, except that the random generators advance. Only its forward and backward passes may be used,
+        because the scalars of its optimizers' calls can be out of date.
         """
         outside = self.outside_changes()
         self._trained += 1
@@ -135,7 +138,7 @@ class Steps:
         return frame, self.traces.lookup(frame, functools.partial(self._probe, function))
 
     def _replay(self, trace: StepTrace, guards: Guards) -> tuple[Step, dict[Path, Leaf]] | None:
-        """Takes a step without the user's code, if that is possible. It also returns the optimizers' changes."""
+        """Takes a step from a trace, and returns it with the optimizers' changes, or None if it must be recorded."""
 
         def is_predictable(effects: OptimizerEffects) -> bool:
             return not effects.proxies or predict_scalars(trace, guards, effects) is not None
@@ -167,7 +170,7 @@ class Steps:
     def _record(
         self, phase: Phase, function: Function, frame: Frame, guards: Guards
     ) -> tuple[Step | None, dict[Path, Leaf]]:
-        """Takes a step with the user's code. It also returns the optimizers' changes."""
+        """Takes a step by recording the user's code, and returns it with the optimizers' changes."""
         state, batch = self.state, frame.batch
         began = time.monotonic()
         may_confirm = self.traces.get(guards) is not None
@@ -203,7 +206,7 @@ class Steps:
                 optimizers_scalars=effects.traced_scalars,
             )
             self._compare(comparison, trace.graph.variant, opaque)
-        elif is_first:  # The first graph shows early whether the mesh has every operator.
+        elif is_first:  # Lowering the first graph now shows early whether the mesh has every operator.
             trace.graph.variant.graph = lower(recording, NO_SLOTS, stacks_results=True)
 
         self._cache(trace, recorded, Baseline.of(frame, trace.guards, recording, outline, retrace))
@@ -211,7 +214,7 @@ class Steps:
         return recorded_step(trace, effects), changes
 
     def _call(self, phase: Phase, function: Function, batch: Batch, is_preview: bool) -> tuple[Recorded, list[str]]:
-        """Records and checks a call. It also names the opaque objects that the call has changed."""
+        """Records and checks a call, and returns it with the names of the opaque objects that it has changed."""
         state, recorder = self.state, self._calls.new_recorder()
         before, changing = state.view, len(state.changing)
         watch = Watch(before.snapshot)
@@ -225,7 +228,8 @@ class Steps:
             self.checks.check(phase, before, recorder)
         elif opaque:
             refuse_division(f"the step changes {opaque[0]}, which cannot be set back; change it in the loader")
-        if len(state.changing) > changing:  # Python may have read a tensor that has now begun to change.
+        # A variable has changed for the first time. Earlier traces may have let Python read it as a constant.
+        if len(state.changing) > changing:
             self.traces.clear()
         return recorded, opaque
 
@@ -299,7 +303,10 @@ class Steps:
 
 @contextmanager
 def _own_generator(seed: int) -> Iterator[None]:
-    """Keeps a recording from using up PyTorch's generator, so that shuffling does not depend on what is recorded."""
+    """Gives a recorded step its own state of PyTorch's generator, from a seed.
+
+    Replayed steps draw nothing, so otherwise the loader's shuffling would depend on which steps are recorded.
+    """
     state = torch.get_rng_state()
     torch.default_generator.manual_seed(seed)
     try:

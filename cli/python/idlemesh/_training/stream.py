@@ -33,16 +33,19 @@ from .submission import compiling_runner, quote_job, submit_job, warn_of_quote
 _FIRST_BYTES, _MAX_BYTES = 64 << 20, 4 << 30
 _FIRST_SECONDS, _MAX_SECONDS = 30, 600
 _MIN_BYTES = 1 << 20
-_QUOTA_SHARE = 8  # The gateway holds the data of three parts, their states and the frozen weights.
-_MAX_AWAITING_CHECKS = 2  # further parts that the gateway holds in a mesh where erasing a part ends its check
+# A part may take one share in this many of the storage quota, because the gateway holds the data of three parts, their
+# states and the frozen weights.
+_QUOTA_SHARE = 8
+# In a mesh where erasing a part would end its pending check, this many further parts are kept for their checks.
+_MAX_AWAITING_CHECKS = 2
 _DISK_SHARE = 4
 
 
 class Stream:
-    """The data of a run that has not been submitted yet. The loader runs only during calls of the methods."""
+    """The part of a streamed run's data that has yet to be submitted. The loader runs only within the methods."""
 
     def __init__(self, preparation: Preparation, limits: Quote, tensors: dict[str, list[SampleTensor]]) -> None:
-        """The dict gets the tensors that each part's validations have returned, before the part is erased."""
+        """The dict tensors gets each part's validation tensors, by the part's ID, before the part is erased."""
         self.run = ""
         """The run's ID."""
         self.preparation = preparation
@@ -50,11 +53,11 @@ class Stream:
         self._limits, self._tensors = limits, tensors
         self._budget = loop.options.get("max_total") or (limits.max_total or 0) * loop.devices
         self._skipped = count_lines(preparation.lines, "train")
-        self._number = 0  # of the next part
-        self._job: TrainingJob | None = None  # the next part, once it has been begun
-        self._is_ready = False  # whether that part has all of its samples and graphs
-        self._staged: str | None = None  # the ID under which its data is on the gateway
-        self._obsolete: list[str] = []  # the parts that have yet to be erased
+        self._number = 0  # This is the number of the next part.
+        self._job: TrainingJob | None = None  # This is the next part, once it has been begun.
+        self._is_ready = False  # This is true once that part has all of its samples and graphs.
+        self._staged: str | None = None  # The next part's data is on the gateway under this ID.
+        self._obsolete: list[str] = []  # These parts have yet to be erased.
         self.is_broken = False
         """Whether an error or an interrupt has left the loader at an unknown place."""
 
@@ -78,7 +81,7 @@ class Stream:
         return quoted
 
     def continue_after(self, status: JobStatus) -> None:
-        """Takes over a paused run, to whose end the preparation has been brought."""
+        """Takes over a paused run, given its newest part's status. The preparation must be at the end of that part."""
         part: Any = part_of(status)
         self.run = (status.get("labels") or {}).get(RUN_LABEL, status["job"])
         self._number = part.number + 1
@@ -87,7 +90,7 @@ class Stream:
                 self._save_tensors(part.previous)
 
     def prepare(self, deadline: float = math.inf) -> None:
-        """Writes and uploads the next part, if there is one. It may return early at a time of time.monotonic."""
+        """Writes and uploads the next part, if there is one. It may return early at a deadline of time.monotonic."""
         if self._is_ready or self.is_broken or self._schedule.is_finished:
             return
         job = self._fill(deadline)
@@ -199,7 +202,10 @@ class Stream:
         return submitted
 
     def _erase(self, parts: list[str]) -> None:
-        """Erases parts. One with a kept checkpoint is tried again with the next, as are a few that a check needs."""
+        """Erases parts that a later one has replaced.
+
+        A part stays until a later call if it has a kept checkpoint, or if erasing it would end its pending check.
+        """
         pending = dict.fromkeys(self._obsolete + parts)
         keeping = {place.job for place in self.preparation.kept.values()}
         self._obsolete = [part for part in pending if part in keeping]

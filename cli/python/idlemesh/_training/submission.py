@@ -23,7 +23,7 @@ from .epochs import Loop
 from .job_files import TrainingJob
 from .preparation import Preparation
 
-_MAX_DEVICES = 64  # the ranks of a pool
+_MAX_DEVICES = 64  # A pool can have this many ranks.
 
 
 @dataclass
@@ -108,7 +108,10 @@ def check_options(loop: Loop) -> Quote:
 
 @contextmanager
 def _tiny_model(is_metered: bool) -> Iterator[tuple[Path, dict[str, Path]]]:
-    """Yields a model with its inputs. A quote meters it unless the shape of its result depends on a kernel."""
+    """Yields a tiny model with its inputs.
+
+    Without is_metered, the shape of its result depends on the data, which keeps a quote from metering it.
+    """
     nodes = [
         onnx.node("Relu", ["x"], ["positive"]),
         onnx.node("Identity" if is_metered else "NonZero", ["positive"], ["y"]),

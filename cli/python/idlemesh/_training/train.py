@@ -173,7 +173,7 @@ class Training:
 
     @functools.cached_property
     def parameters(self) -> list[Any]:
-        """The optimizer's parameters. A step that read them from the optimizer could not be skipped."""
+        """The optimizer's parameters. They are cached, because a step that reads param_groups cannot be replayed."""
         return [p for group in self.optimizer.param_groups for p in group["params"]]
 
     @property

@@ -11,16 +11,19 @@ from .variants import Step, Variant
 
 
 class Use(NamedTuple):
-    """A variant at some lengths."""
+    """A variant at the lengths of some sample."""
 
     variant: Variant
     point: Point
     has_constants: bool
-    """Whether the step has constants of its own."""
+    """Whether the step's constants differ from those of the variant's recording."""
 
 
 class Uses:
-    """The values are in a file, because every step of a long run may have others. It must be closed."""
+    """The use and the host values of each sample, in order. It must be closed.
+
+    The values are kept in a file, because every step of a long run may have different ones.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.distinct: dict[Use, int] = {}

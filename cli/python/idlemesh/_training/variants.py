@@ -21,16 +21,16 @@ Phase = Literal["train", "update", "validation", "epoch"]
 
 @dataclass(eq=False)
 class Variant:
-    """The steps that share one graph."""
+    """A graph of the run's model, with the numbers that vary among the steps that share it."""
 
     number: int
     phase: Phase
     recording: Recording
     host_values: HostValues
     graph: torch.fx.GraphModule | None = None
-    """The graph without host values, if it has been made."""
+    """The lowered graph with all scalars as constants, if that has been made."""
     pattern: Pattern | None = None
-    """How the recording depends on the batch's lengths, if it serves many."""
+    """How the recording depends on the batch's lengths, if the variant serves many lengths."""
     split: Split | None = None
     """How the step is divided among devices. The graph then has only a rank's part of the recording."""
     is_first_rank: bool = False
@@ -39,7 +39,7 @@ class Variant:
         return self.pattern.resize(self.recording, point) if self.pattern else self.recording
 
     def part_of(self, recording: Recording) -> Recording:
-        """Returns what the graph computes of the variant's recording at some lengths."""
+        """Returns the part of a recording that the variant's graph computes. On one device, that is all of it."""
         return self.split.for_rank(recording, self.is_first_rank) if self.split else recording
 
     @functools.cached_property
@@ -55,7 +55,7 @@ class Step:
     values: StepValues
     rows: list[Array]
     checksum: int
-    """Identifies what the user's code does in the step."""
+    """A checksum of the step's operations, with which a resumed run checks that it does the same."""
     point: Point = ()
     """The batch's lengths, if the variant has a pattern."""
 
@@ -67,7 +67,8 @@ class Variants:
         """With divides, each training step is split among data-parallel devices."""
         self._state = state
         self._divides = divides
-        self._variants: dict[Hashable, Variant] = {}  # by the phase, and a signature or a pattern
+        # Each key has the phase, and a recording's signature or a pattern.
+        self._variants: dict[Hashable, Variant] = {}
         self._patterns = Patterns()
 
     def __iter__(self) -> Iterator[Variant]:

@@ -14,7 +14,10 @@ from torch import Tensor
 from ..._ops.aten import define
 
 WRITE_SLICE = define("WriteSlice")
-"""Looks like a pure function to PyTorch, but the runner overwrites its first argument, which must be a variable."""
+"""Writes a slice of a tensor. PyTorch sees a pure function, but the runner overwrites the first argument.
+
+That argument must be a variable.
+"""
 
 _CLASS = "__class__"
 _ATTENTION_LAYERS = ("DynamicLayer", "DynamicSlidingWindowLayer")
@@ -39,7 +42,7 @@ class _FixedLength(ABC):  # An assignment to __class__ needs the base that the l
 
     @property
     def is_compileable(self) -> bool:
-        """Makes transformers build a causal mask even for a single query."""
+        """Whether a decoding step is running. True makes transformers build a causal mask even for a single query."""
         return isinstance(self.filled, Tensor)
 
     def update(self, keys: Tensor, values: Tensor, *_: Any, **__: Any) -> tuple[Tensor, Tensor]:
@@ -57,7 +60,8 @@ class _FixedLength(ABC):  # An assignment to __class__ needs the base that the l
     def get_mask_sizes(self, queries: Any) -> tuple[int, int]:
         if self.keys is not None:
             return self.keys.shape[-2], 0
-        return len(queries) if isinstance(queries, Tensor) else queries, 0  # Version 4 passes their positions.
+        # transformers 4 passes the queries' positions.
+        return len(queries) if isinstance(queries, Tensor) else queries, 0
 
     def get_max_length(self) -> int:
         return -1 if self.keys is None else int(self.keys.shape[-2])
@@ -67,7 +71,8 @@ class _FixedLength(ABC):  # An assignment to __class__ needs the base that the l
 
 @functools.cache
 def _with_fixed_length(kind: Any) -> type:
-    return type(kind.__name__, (_FixedLength, kind), {"_layer_type": None})  # A type would register the class.
+    # A _layer_type would register the class with transformers.
+    return type(kind.__name__, (_FixedLength, kind), {"_layer_type": None})
 
 
 def _layers(cache: Any) -> list[Any]:

@@ -22,7 +22,7 @@ from .request import language_model, prepare
 from .steps import Decoding, decode, prefill
 
 _ROWS, _TOKENS, _STEPS = 2, 11, 3
-_TOLERANCE, _16_BIT_TOLERANCE = 1e-3, 0.1  # of the norm of a row's logits
+_TOLERANCE, _16_BIT_TOLERANCE = 1e-3, 0.1  # These tolerances are fractions of the norm of a row's logits.
 _NOISE = 1000  # A single value of this size shows among thousands of others.
 _PER_TOKEN = ("inputs", "input_ids", "attention_mask", "position_ids", "token_type_ids")
 
@@ -49,13 +49,13 @@ def _shrunk(arguments: Mapping[str, Any], has_encoder: bool) -> dict[str, Any]:
 
 
 class Reference:
-    """The start of the model's own loop."""
+    """The first few steps of the model's own decoding loop, with their logits."""
 
     def __init__(self, model: Any, arguments: Mapping[str, Any]) -> None:
         self._model = language_model(model)
         arguments = _shrunk(arguments, self._model.config.is_encoder_decoder)
         self._request = prepare(model, arguments)
-        self._steps: list[tuple[Tensor, Tensor]] = []  # the tokens so far, and the logits after them
+        self._steps: list[tuple[Tensor, Tensor]] = []  # Each pair has the tokens so far, and the logits after them.
         self._logits = Tensor()
         arguments["logits_processor"] = transformers.LogitsProcessorList([self._note_step])
         with suppress(_Enough), self._model.register_forward_hook(self._note_logits):
@@ -107,7 +107,10 @@ def _check_windows(model: Any, step: Step, state: Decoding) -> None:
 
 
 def _agree(logits: Tensor, expected: Tensor, tolerance: float) -> bool:
-    """Leaves out the equal elements, because some models rule tokens out with huge logits."""
+    """Reports whether each row of logits is within a relative tolerance of the expected one.
+
+    Equal elements do not count towards the row's norm, because some models rule tokens out with huge logits.
+    """
     differs = logits != expected
     error, size = (torch.where(differs, x, 0).norm(dim=1) for x in (logits - expected, expected))
     return bool((error <= tolerance * size).all())

@@ -20,9 +20,9 @@ class Step(NamedTuple):
     """What a step needs to know besides the state."""
 
     mask: Tensor
-    """Is zero for the prompt's own padding, and is as long as the cache. All steps have the same."""
+    """The attention mask, which is as long as the cache and zero for the prompt's own padding. All steps share it."""
     position: Tensor
-    """That of the last token so far."""
+    """The position of the last token so far."""
     applies: Tensor
     """Says for each logits processor whether it applies."""
     processor_data: list[tuple[Tensor, ...]]
@@ -88,7 +88,7 @@ class Inputs:
     def _extend(self, model: Any) -> dict[str, Tensor]:
         """Continues the positions and the token types to the end of the cache."""
         extended = {}
-        if "position_ids" in parameters_of(model):  # Version 4 derives them in each step.
+        if "position_ids" in parameters_of(model):  # transformers 4 derives the positions in each step.
             extended["position_ids"] = (self._mask.cumsum(1) - 1).masked_fill(self._mask == 0, 1)
         offsets = torch.arange(1, self.capacity - self._length + 1)
         for name, increment in (("position_ids", 1), ("token_type_ids", 0)):
@@ -98,7 +98,7 @@ class Inputs:
         return extended
 
     def step(self, number: int) -> Step:
-        """Step 0 is the prefill."""
+        """Returns the inputs of a step. Step 0 is the prefill."""
         length = self._length + number
         columns = slice(length - 1, length) if number else slice(self.prompt.tokens.shape[1])
         applies = torch.tensor(

@@ -39,7 +39,7 @@ class _Graph(NamedTuple):
 
 
 class TracedGeneration:
-    """A language model as a model of map."""
+    """Adapts a language model's generate to the protocol Model of map.py."""
 
     def __init__(
         self,
@@ -98,7 +98,10 @@ class TracedGeneration:
             raise Unsupported(f"{type(self._core).__name__} cannot generate on the mesh: {cause}") from e
 
     def _compare(self, arguments: Mapping[str, Any], request: Request) -> None:
-        """Compares again whenever the cache gets longer, since a model may derive a window from that length."""
+        """Compares the steps with the model's own loop, and stops padding prompts if they agree only without padding.
+
+        It compares again whenever the cache gets longer, since a model may derive a window from that length.
+        """
         capacity = Inputs(self._core, request, self._pads).capacity
         if capacity <= self._compared_capacity:
             return

@@ -1,7 +1,7 @@
-"""Has a form of each of transformers' logits processors whose shapes are the same in every step.
+"""Implements transformers' logits processors with shapes that are the same in every step.
 
 The originals read the length of the text in Python, and sort or scatter whole vocabularies, which the runner does off
-the device. These take the length as a tensor, and leave the scores on the device.
+the device. The versions here take the length as a tensor, and leave the scores on the device.
 """
 
 import math
@@ -137,7 +137,7 @@ def _only(length: int) -> range:
 
 
 def _repetition_penalty(original: Any) -> Processor:
-    start = original.prompt_ignore_length  # Version 5 has one for each row, which skips its padding.
+    start = original.prompt_ignore_length  # transformers 5 has a start for each row, which skips its padding.
     starts = torch.as_tensor(0 if start is None else start).cpu().reshape(-1, 1)
     return Processor(_penalize_repetition, (original.penalty,), data=(starts,))
 

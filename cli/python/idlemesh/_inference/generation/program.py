@@ -27,7 +27,7 @@ from .cache import WRITE_SLICE
 from .inputs import Inputs
 
 TOKENS = "tokens"
-_SEED = Layout.of_shape((2,), torch.int64)  # starts the data of each step
+_SEED = Layout.of_shape((2,), torch.int64)  # The data of each step starts with a seed of this layout.
 _MAX_SEED = 1 << 24  # A script's data is float32.
 
 
@@ -60,11 +60,14 @@ class StepGraphs:
 
     def __init__(self, program: Program) -> None:
         self._program = program
-        self._sizes: dict[str, int] = {}  # of the variables
+        self._sizes: dict[str, int] = {}  # This has the number of elements of each variable.
         program.types = {SCRIPT_INPUT: np.dtype(np.int64), DATA_INPUT: np.dtype(np.float32)}
 
     def add(self, recording: Recording, from_data: int) -> int:
-        """Returns the number of a new graph. Its first inputs are the step's data, and the others are the state."""
+        """Adds a step's graph, and returns its number.
+
+        The recording's first from_data inputs are read from the step's data, and the others from the state.
+        """
         program = self._program
         batch = [x for x in recording.inputs if x.source == "batch"]
         names = [f"{program.prefix}operand {i}" for i in range(len(batch))]
@@ -101,7 +104,10 @@ class StepGraphs:
         ]
 
     def _store(self, variables: Sequence[str], values: Sequence[str], sizes: Sequence[int]) -> list[onnx.Node]:
-        """Writes the values. The last node keeps the others from being pruned, and gives the first value."""
+        """Returns the nodes that write values to the start of their variables.
+
+        The last node depends on all writes, so that none is pruned, and its result is the first value.
+        """
         prefix, zero = self._program.prefix, self._program.constants.number(0)
         copies, writes = [], []
         for variable, value, size in zip(variables, values, sizes):

@@ -19,9 +19,9 @@ class Decoding(NamedTuple):
     """What stays on the device from step to step."""
 
     tokens: Tensor
-    """As floats, because the runner computes with integers off the device."""
+    """The tokens so far. They are floats, because the runner computes with integers off the device."""
     finished: Tensor
-    """Is 1 for each row that has ended."""
+    """A column that is 1 for each row that has ended."""
     carried: dict[str, Any]
     """The model's arguments with the cache as a tree, and with the encoder's results."""
 
@@ -53,7 +53,7 @@ def prefill(model: Any, step: Step, prompt: Prompt) -> tuple[Tensor, Decoding]:
 
 
 def decode(model: Any, step: Step, state: Decoding) -> tuple[Tensor, Decoding]:
-    """Is like prefill for the last token."""
+    """Returns the logits after the last token, and the state with that token in the KV cache."""
     name = next(iter(state.carried))
     cache, last = from_tree(state.carried[name]), step.position[None]
     seek(cache, step.position)
@@ -92,7 +92,7 @@ def _form(x: Any) -> Any:
 def _encode(model: Any, inputs: dict[str, Any], rows: int) -> dict[str, Any]:
     output = model.get_encoder()(**inputs)
     tensors, structure = flatten({"encoder_outputs": output, "attention_mask": inputs.get("attention_mask")})
-    copies = rows // len(output[0])  # for num_return_sequences
+    copies = rows // len(output[0])  # num_return_sequences repeats each row.
     encoded = structure.fill([x.repeat_interleave(copies, 0) if copies > 1 else x for x in tensors])
     return {name: x for name, x in encoded.items() if x is not None}
 

@@ -32,7 +32,7 @@ class Trace:
     batch: Batch
     recording: Recording
     bound: Recording
-    """The recording with the names of the values that the weights had."""
+    """The same recording, with each weight named after the value that it had at the call; see weights.py."""
     structure: Structure
     before: Snapshot
     """The network's objects at the time of the call."""
@@ -56,8 +56,8 @@ class Component:
         self._weights = weights
         self.traces = ModuleTraces[Trace](name, self.state, trace_every_step)
         self._by_contents: dict[Hashable, Trace] = {}
-        self._compared: set[int] = set()  # the IDs of modules
-        self._structure = flatten(None)[1]  # of the last call's result
+        self._compared: set[int] = set()  # This has the IDs of the modules that were compared.
+        self._structure = flatten(None)[1]  # This is the structure of the last call's result.
 
     def trace(self, module: torch.nn.Module, arguments: Any) -> Trace:
         """Returns the trace for a call of the network or of a part."""

@@ -24,18 +24,19 @@ from .scripts import Pool, Ranges, ScriptedProgram, Step, encode_script
 from .segments import Piece
 from .tracing import PipelineTracer
 
-_NOISE = "noise"  # a kind of Fill
+_NOISE = "noise"  # This is the Fill.kind of a request's noise.
 _USUAL_STEPS = 50
 _MAX_SIDE = 4096
-# The keys say whether a guidance scale exceeds 1, at which pipelines turn classifier-free guidance on. A marker stands
-# for any scale on its side. No schedule has these numbers, and they are exact in 16 bits.
+# A request may choose any guidance scale, so the pipeline is traced with a *marker*: an odd number that can be found
+# again in the script's data. Pipelines turn classifier-free guidance on for scales above 1, so there is one marker for
+# those (True) and one for the others (False). No schedule has these numbers, and they are exact in 16 bits.
 _MARKERS = {True: 201 * 2.0**7, False: 201 * 2.0**-20}
 _PROBES = {True: (1.25, 7.5), False: (0.0, 1.0)}
 _PER_REQUEST = ("generator", "latents", "image", "num_images_per_prompt", "timesteps", "sigmas")
 
 
 def _is_marker(values: Array) -> Array:
-    """Finds the guidance scale in some data. A token may have the same number, but is no float."""
+    """Returns which elements of some data are a marker. Only floats count, because a token may have the same number."""
     markers = list(_MARKERS.values()) if values.dtype == np.float32 else []
     return np.isin(values, markers)
 
@@ -126,7 +127,11 @@ class PipelineExport:
         }
 
     def _guidances(self) -> list[float]:
-        """Returns both markers if the pipeline passes its scale on as it is, and otherwise the default scale."""
+        """Returns the guidance scales at which to trace.
+
+        Those are both markers if the pipeline uses its scale as it is. If it computes with the scale in Python, the
+        marker is lost, and the export has only the default scale.
+        """
         if "guidance_scale" not in self._parameters:
             return [self._default.guidance]
         marked = {guided: self._trace(self._default._replace(guidance=scale)) for guided, scale in _MARKERS.items()}
@@ -140,7 +145,10 @@ class PipelineExport:
         return [self._default.guidance] if has_no_effect else list(_MARKERS.values())
 
     def _negatives(self, guidance: float) -> list[bool]:
-        """Returns whether requests with a guidance scale may have a negative prompt, and whether they may lack one."""
+        """Returns the values of _Settings.negative to trace at a guidance scale.
+
+        True is among them if it has an effect.
+        """
         if "negative_prompt" not in self._parameters:
             return [False]
         texts = self._trace(self._default._replace(guidance=guidance, negative=True)).texts()
@@ -153,7 +161,8 @@ class PipelineExport:
         modes: Sequence[tuple[float, bool]],
         is_strict: bool,
     ) -> list[_Schedule]:
-        """Unless it is strict, it leaves out the numbers of steps that the scheduler refuses."""
+        """Traces every combination of settings. Unless is_strict, it skips the step counts that the scheduler refuses.
+        """
         schedules = []
         with progress_bar(True, desc="tracing", total=sum(counts), unit="step", leave=False) as bar:
             for count in counts:

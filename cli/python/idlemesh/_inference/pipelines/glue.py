@@ -18,10 +18,10 @@ from ..._capture.scalars import require_exact
 from ..._capture.signatures import SignatureCache
 from ..._ops.aten import aten, tensors_in
 
-_MIN_REPEATED = 1 << 16  # elements
+_MIN_REPEATED = 1 << 16  # A host tensor of this many elements is checked for zeros and repeats before it is sent.
 
 Draw = Callable[[Any, Sequence[Any], dict[str, Any]], Any]
-"""Answers a call of a random operator, given the operator and its arguments."""
+"""Returns the result of a call of a random operator, given the operator and its arguments."""
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ class GlueRecorder(Recorder):
         return self.add_input("batch", fill, Layout.of_shape(tuple(shape), dtype))
 
     def number(self, tensor: torch.Tensor) -> int:
-        """Returns a tensor's number. One on the host gets another at each use, because it may have changed."""
+        """Returns a tensor's number. A host tensor gets a new number at each use, because it may have changed."""
         number = self.find(tensor)
         if number is not None:
             return number
@@ -77,9 +77,10 @@ class GlueRecorder(Recorder):
         return self._copy(tensor)
 
     def _copy(self, tensor: torch.Tensor) -> int:
-        """Adds the elements of a tensor on the host. Those of a large one are not sent if they only repeat."""
+        """Adds a host tensor as a constant, and returns its number. A large one is sent without its zeros or repeats.
+        """
         if is_stale(tensor):
-            return self._constant(tensor)  # This refuses it.
+            return self._constant(tensor)  # _constant raises the refusal for a stale tensor.
         with torch._C._DisableTorchDispatch():
             tensor = tensor.detach().cpu()
             is_large = tensor.numel() >= _MIN_REPEATED
@@ -169,6 +170,6 @@ def recording(recorder: GlueRecorder) -> Iterator[None]:
 
 @contextmanager
 def paused() -> Iterator[None]:
-    """Suspends the function recording, within its context."""
+    """Suspends the modes that the context manager recording has entered."""
     with _pop_mode_temporarily(), _disable_current_modes():
         yield

@@ -18,7 +18,7 @@ from .tracing import PipelineTracer
 
 
 class TracedPipeline:
-    """A diffusers pipeline as a model of map. The hint for an item is its number of images."""
+    """Adapts a diffusers pipeline to the protocol Model of map.py. The hint for an item is its number of images."""
 
     def __init__(
         self, pipeline: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool

@@ -9,9 +9,10 @@ import torch
 from ..._base.errors import Unsupported
 from .glue import Fill, GlueRecorder
 
-# These stand for any text. Their capitals and spaces reveal code that changes a prompt.
+# An export is traced with these *markers* in place of a request's prompts. Their capitals and spaces reveal code that
+# changes a prompt.
 PROMPT, NEGATIVE_PROMPT = "Any  Prompt Qzx7", "Any  Negative Prompt Qzx8"
-_TRACE_OF_MARKER = "qzx"  # that outlasts such changes
+_TRACE_OF_MARKER = "qzx"  # This part of the markers outlasts such changes.
 CHANGED_PROMPT = (
     "this pipeline changes its prompt in Python, which an export cannot; use map, or an example that turns that off, "
     "such as {'clean_caption': False}"

@@ -33,7 +33,7 @@ class Register(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The leading dot keeps the runner from saving it."""
+        """The variable's name. Its leading dot keeps the runner from saving it."""
         return f".{self.role} {self.index_} {str(self.dtype).removeprefix('torch.')}{list(self.shape)}"
 
 
@@ -43,9 +43,9 @@ class NetworkStep:
 
     call: NetworkCall
     operands: tuple[Register | None, ...]
-    """None stands for an operand that is data."""
+    """The register of each operand, or None for an operand that comes from the step's data."""
     results: dict[int, Register]
-    """Has only the results that are used, by their position."""
+    """The register of each result that is used, by the result's position."""
     data: list[Piece]
 
 
@@ -58,7 +58,7 @@ class Segment:
         self.changed: set[int] = set()
         """The bases that the segment creates or overwrites, by their numbers in the glue."""
         self._cutter, self._glue, self._stored = cutter, cutter.glue.recording, stored
-        self._numbers: dict[int, int] = {}  # maps the glue's numbers to its own
+        self._numbers: dict[int, int] = {}  # This maps the glue's numbers of tensors to the segment's own.
         self._constants: list[Piece] = []
 
     def add_call(self, index: int) -> None:
@@ -82,7 +82,10 @@ class Segment:
         self.recording.assigned[register.name] = self.number(number)
 
     def number(self, number: int) -> int:
-        """Returns the segment's number for a tensor of the glue. It derives a view again, since its base may move."""
+        """Returns the segment's number for a tensor of the glue.
+
+        A view from an earlier segment is made again here, because only its base is kept in a register.
+        """
         if number in self._numbers:
             return self._numbers[number]
         if number in self._cutter.views:
@@ -136,8 +139,8 @@ class _Cutter:
         self._inputs = {x.number: x for x in recording.inputs}
         self.views: dict[int, int] = {}
         """The index of the call that has made each view."""
-        self._last_use: dict[int, int] = {}  # the last segment that reads each base
-        self._members: list[list[int]] = []  # the indices of each segment's calls, without those of views
+        self._last_use: dict[int, int] = {}  # This has the last segment that reads each base.
+        self._members: list[list[int]] = []  # This has the indices of each segment's calls, without those of views.
         start = 0
         for network in [*call.calls, None]:
             end = network.position if network else len(recording.calls)
@@ -193,7 +196,10 @@ class _Cutter:
                 yield step
 
     def _network_step(self, call: NetworkCall, before: Segment) -> NetworkStep:
-        """Has the segment before a call store its operands. One that is always on the host is data instead."""
+        """Returns the step for a network's call, and makes the segment before it store the operands in registers.
+
+        An operand that has always been a host tensor comes from the step's data instead.
+        """
         operands: list[Register | None] = []
         data = []
         for i, number in enumerate(call.operands):
@@ -208,7 +214,7 @@ class _Cutter:
         return NetworkStep(call, tuple(operands), results, data)
 
     def _keep(self, segment: Segment, stored: Mapping[int, Register], position: int) -> dict[int, Register]:
-        """Has a segment store the tensors that later ones read, and returns their registers."""
+        """Makes a segment store the tensors that later segments read, and returns their registers."""
         kept = {}
         taken: Counter[Register] = Counter()
         for base in sorted(stored.keys() | segment.changed):
@@ -223,8 +229,9 @@ class _Cutter:
 
 
 def cut(call: PipelineCall, deferred: set[tuple[Any, int]]) -> Iterator[Segment | NetworkStep]:
-    """Yields the steps of a call. The last is a segment with the results.
+    """Yields the steps of a pipeline's call. The last is a segment with the results.
 
-    The set has each trace and position of an operand that has ever been computed on the mesh. It is updated.
+    deferred has the trace and the position of each network operand that the mesh has computed in any call so far. Such
+    an operand is always passed in a register, so that calls share a graph. The set is updated.
     """
     return _Cutter(call, deferred).steps()

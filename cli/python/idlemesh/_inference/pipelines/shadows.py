@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 Intercept = Callable[..., Any]
-"""Answers the call of a module, given the module and its arguments."""
+"""Returns the result of a module's call, given the module and its arguments."""
 
 _ABSENT = object()
 
@@ -31,8 +31,9 @@ class Shadow:
 
     def __init__(self, network: torch.nn.Module, intercept: Intercept) -> None:
         self._intercept = intercept
-        self._originals: dict[int, torch.nn.Module] = {}  # by the ID of their copy
-        self._tables: list[tuple[dict[str, Any], dict[str, Any]]] = []  # of a copy's members, and of its original's
+        self._originals: dict[int, torch.nn.Module] = {}  # This has each original module, by the ID of its copy.
+        # Each pair has a dict of a copy's members and the same dict of its original.
+        self._tables: list[tuple[dict[str, Any], dict[str, Any]]] = []
         self.module = self._copy(network)
         self._baseline: list[dict[str, Any]] = []
         self.settle()
@@ -58,7 +59,7 @@ class Shadow:
         return copy
 
     def settle(self) -> None:
-        """Keeps all changes so far from reaching the network."""
+        """Takes the copy's present members as its baseline, so that mirrored passes on only later changes."""
         self._baseline = [dict(table) for table, _ in self._tables]
 
     @contextmanager

@@ -15,7 +15,7 @@ from .libraries import POSITIONS, Call
 _BY_TOKEN = ("input_ids", "attention_mask", "token_type_ids")
 _SCORES_BY_TOKEN = ("start_logits", "end_logits")  # Any other matrix has a column for each class or feature.
 _MIN_LENGTH = 16
-_MAX_TOKENS = 16_384  # in a batch of several calls
+_MAX_TOKENS = 16_384  # A batch of several calls has at most this many tokens.
 _POSITION_OFFSET = 2  # RoBERTa's first token has this position.
 _TOLERANCE, _TOLERANCE_IN_16_BITS = 1e-4, 3e-2
 
@@ -50,7 +50,10 @@ class Batcher:
         self._joins = self._pads or self._joins and self._keeps_result(example)
 
     def _keeps_result(self, example: Call) -> bool:
-        """Tries one short row here, because some models read their padding, or relate the rows to each other."""
+        """Reports whether padding and batching leave a call's result as it is, by trying one short row on the client.
+
+        Some models read their padding, or relate the rows to each other.
+        """
         call = example | {name: x[:1] for name, x in _tensors(example).items()}
         length = min(self._length(call), _MIN_LENGTH)
         if self._pads:
@@ -64,7 +67,8 @@ class Batcher:
                 joined = flatten(self._part(self._module(**batch), batch, call, 0))[0]
             if layers != list(self._module.modules()):  # BigBird replaces its attention after a short row.
                 return False
-        except (ValueError, RuntimeError, IndexError, AssertionError):  # as from a decoder without a pad token
+        # A decoder without a pad token raises such an error, for example.
+        except (ValueError, RuntimeError, IndexError, AssertionError):
             return False
         finally:
             backup.restore()

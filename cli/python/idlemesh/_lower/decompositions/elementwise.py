@@ -27,7 +27,7 @@ def trunc(x: Any) -> Any:
 
 @decomposes("log2")
 def log2(x: Any) -> Any:
-    """Is exact for powers of two, because callers round the result."""
+    """Computes log2 so that it is exact for powers of two, because callers round the result."""
     estimate = x.log() / math.log(2)
     return torch.where(torch.exp2(estimate.round()) == x, estimate.round(), estimate)
 
@@ -161,7 +161,7 @@ def addbmm(x: Any, a: Any, b: Any, *, beta: float = 1, alpha: float = 1) -> Any:
 
 @decomposes("linalg_solve_triangular")
 def solve_triangular(a: Any, b: Any, *, upper: bool, left: bool = True, unitriangular: bool = False) -> Any:
-    """Substitutes by halves, so that most of the work is in matmuls."""
+    """Solves a triangular system by recursive block substitution, so that most of the work is in matmuls."""
 
     def solve_lower(a: Any, b: Any) -> Any:
         half = a.shape[-1] // 2

@@ -21,7 +21,8 @@ class _Tiles:
         starts = torch.cat([ends.new_zeros(1), ends[:-1]])
         tiles = (ends - starts + size - 1) // size
         tile_ends = tiles.cumsum(0)
-        shifts = (tile_ends - tiles) * size - starts  # from a row's number to its slot in the tiles
+        # Adding its group's shift to a row's number gives the row's slot in the tiles.
+        shifts = (tile_ends - tiles) * size - starts
 
         self.groups = torch.searchsorted(tile_ends, torch.arange(count), right=True).clamp(max=groups - 1)
         # Unused slots, and rows after the last group, refer to a row of zeros at the end.
@@ -55,7 +56,7 @@ def _sums_by_group(left: Any, right: Any, ends: Any) -> Any:
 
 @rewrites("_grouped_mm", "transformers::grouped_mm_fallback")
 def grouped_mm(a: Any, b: Any, offs: Any = None, bias: Any = None, out_dtype: torch.dtype | None = None) -> Any:
-    """Is a rewrite, because PyTorch's meta function accepts fewer types than its CPU kernel."""
+    """Computes a grouped matmul. It is a rewrite, because the meta function accepts fewer types than the CPU kernel."""
     if bias is not None:
         return NotImplemented
     if a.dim() == 3 and b.dim() == 3:

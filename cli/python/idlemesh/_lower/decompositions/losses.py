@@ -7,7 +7,7 @@ import torch
 from ._registry import decomposes, rewrites
 from .layers import gradients
 
-_NONE, _MEAN = 0, 1  # PyTorch's numbers for reductions
+_NONE, _MEAN = 0, 1  # These are PyTorch's numbers for the reductions.
 
 
 def _reduce(losses: Any, reduction: int) -> Any:

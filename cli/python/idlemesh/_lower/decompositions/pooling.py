@@ -11,7 +11,7 @@ from ._registry import decomposes, require_floats
 from .resampling import Taps, per_axis, resample, resample_backward
 
 Sizes = Sequence[int]
-Windows = list[range]  # the positions that each window covers along one axis
+Windows = list[range]  # Each range has the positions that one window covers along an axis.
 
 
 def _adaptive(shape: Sizes, size: Sizes) -> list[Windows]:
@@ -58,14 +58,14 @@ def _register_average(axes: int) -> None:
         count_include_pad: bool = True,
         divisor: int | None = None,
     ) -> list[Taps] | None:
-        """Returns None if the runner's kernel applies."""
+        """Returns the taps of an average pool along each axis, or None if the runner's kernel applies."""
         if axes == 2 and divisor is None and not (ceil_mode and count_include_pad and any(padding)):
             return None
         result: list[Taps] = []
         for length, windows in zip(shape[-axes:], _sliding(axes, shape, size, stride, padding, [1], ceil_mode)):
             rows = [_inside(window, length) for window in windows]
             counts = [len(window if count_include_pad else row) for window, row in zip(windows, rows)]
-            if divisor is not None:  # The first axis takes all of it.
+            if divisor is not None:  # The weights of the first axis get the whole divisor.
                 counts = [1 if result else divisor] * len(rows)
             result.append([[(i, 1 / count) for i in row] for row, count in zip(rows, counts)])
         return result
@@ -169,7 +169,7 @@ def _register_by_positions(axes: int) -> None:
 
     @decomposes(f"fractional_max_pool{axes}d")
     def fractional(x: Any, size: Sizes, output_size: Sizes, samples: Any) -> Any:
-        """Is Graham's pooling, whose windows depend on a random number for each channel and axis."""
+        """Computes fractional max pooling, whose windows depend on a random number for each channel and axis."""
         shape = x.shape[-axes:]
         x = x.reshape(-1, *shape)
         positions = _positions(shape).expand(x.shape)

@@ -29,7 +29,7 @@ def normal(mean: Any, std: Any = 1, size: Any = None, **options: Any) -> Any:
 
 @decomposes("exponential")
 def exponential(x: Any, rate: float = 1, *, generator: None = None) -> Any:
-    """Is never zero or infinite, because callers take its logarithm or divide by it."""
+    """Draws exponential numbers that are never zero or infinite, because callers take their logarithm or divide."""
     return torch.rand(x.shape).clamp(min=2**-25).log() / -rate
 
 

@@ -86,7 +86,7 @@ def _linear(old: int, new: int, align_corners: bool, scale: float | None) -> Tap
 
 
 def _cubic_weight(a: float, distance: float) -> float:
-    """Is the cubic convolution kernel of Keys."""
+    """Evaluates the cubic convolution kernel of Keys."""
     x = abs(distance)
     if x < 1:
         return ((a + 2) * x - (a + 3)) * x * x + 1
