@@ -154,8 +154,7 @@ class WhileRecording(OnCPU):
         return x[index]
 
     def _equal(self, input: Tensor, other: Tensor) -> bool:
-        """Replaces torch.equal. Python reads only the boolean, so batches with other elements can share the recording.
-        """
+        """Replaces torch.equal. Python reads only the boolean, so other batches can share the recording."""
         if self._recorder.is_known(input) and self._recorder.is_known(other):
             return torch.equal(input, other)
         return input.shape == other.shape and bool((input == other).all())

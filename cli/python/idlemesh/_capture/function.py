@@ -100,8 +100,7 @@ class Tracer:
         return Recorder(variables or self._state, self._signatures)
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
-        """Records function(batch) within the context around, and notes its results and the variables that it changes.
-        """
+        """Records function(batch) within the context around, with its results and the variables that it changes."""
         inputs = [recorder.add_input("batch", i, dense_layout(x)) for i, x in enumerate(batch.tensors)]
         recorder.answer = batch.answer
         with around, _recording(recorder):

@@ -127,6 +127,7 @@ def _has_only_reduction(options: dict[str, Any]) -> bool:
 
 def _by_rows(func: Any, first: Masked, args: Sequence[Any], kwargs: dict[str, Any]) -> Masked:
     """Applies a function that treats each row by itself to all rows, and selects from the result with the same mask."""
+
     def operand(x: Tensor) -> Tensor:
         rows = x.rows if isinstance(x, Masked) else x
         return first.filled(1, rows) if rows.requires_grad else rows

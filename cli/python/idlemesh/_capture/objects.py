@@ -102,8 +102,7 @@ def members(x: Any) -> dict[str, Any] | None:
 
 
 def kind_name(x: Any) -> str:
-    """Returns a name for an object's kind, such as that of its class or its function, that any process would give it.
-    """
+    """Returns a name for an object's kind, such as its class or its function, that is the same in every process."""
     name = stock_name(x)
     if name is not None:
         return name

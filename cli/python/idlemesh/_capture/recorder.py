@@ -154,8 +154,7 @@ class Recorder(TorchDispatchMode):
         return self._is_known(self.number(tensor))
 
     def is_unchanged(self, tensor: torch.Tensor, name: str | None = None) -> bool:
-        """Reports whether a tensor is a variable that the function has not overwritten. A name asks for that variable.
-        """
+        """Reports whether a tensor is a variable, with the name if one is given, that has not been overwritten."""
         number = self.number(tensor)
         is_variable = number in self._names if name is None else self._names.get(number) == name
         return is_variable and number not in self.recording.overwritten

@@ -97,8 +97,7 @@ class Recording:
     """The size of all tensors that the calls allocate."""
 
     def signature(self) -> Hashable:
-        """Returns a value that is equal for recordings that differ only in their scalars and their constants' elements.
-        """
+        """Returns a key that is equal for recordings that differ only in the values of scalars and constants."""
         return tuple(self.inputs), tuple(self.calls), tuple(self.results.items()), tuple(self.assigned.items())
 
     def describe(self, name: str) -> str:

@@ -207,8 +207,7 @@ class State:
         return self.view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
 
     def is_known(self, name: str) -> bool:
-        """Reports whether Python may read a variable: it must be a buffer or a plain tensor that no step has changed.
-        """
+        """Reports whether Python may read a variable, which must be no parameter and unchanged by any step."""
         originals = self.variables[name].originals
         if originals is None or name in self.changing:
             return False

@@ -46,6 +46,17 @@ class Position(NamedTuple):
     """A checksum of the operations that the user's code has applied to those batches."""
 
 
+class GeneratorStates(NamedTuple):
+    """The states of one of the client's random generators, as generators.py encodes them."""
+
+    first: str
+    """The state before the run."""
+    last: str
+    """The state after the job."""
+    outdated: Sequence[int]
+    """The checksums of the states from which this run and its predecessors have started."""
+
+
 @dataclass
 class Header:
     """The part of a journal that holds for all of its samples. Format 1 has only the first four fields."""
@@ -73,8 +84,8 @@ class Header:
     first_stream: int = 0
     """The number of random streams that the run's predecessors have used."""
     first_accumulated: int = 0
-    generators: dict[str, tuple[str, str, Sequence[int]]] = field(default_factory=dict)
-    """For each generator in use: its states before the run and after this job, and checksums of earlier states."""
+    generators: dict[str, GeneratorStates] = field(default_factory=dict)
+    """The states of each random generator that has been used, by its name."""
     inherited: Sequence[tuple[Path, Leaf]] = ()
     """The first values of what the predecessors have changed, so that loading needs none of their journals."""
     types: dict[str, str] = field(default_factory=dict)
@@ -131,6 +142,7 @@ class History:
         self.is_legacy: bool = content["format"] == 1
         keys = {x.name: x.name.replace("_", " ") for x in fields(Header)}
         self.header = Header(**{name: _hashable(content[key]) for name, key in keys.items() if key in content})
+        self.header.generators = {name: GeneratorStates(*states) for name, states in self.header.generators.items()}
         self._groups = _hashable(content["groups"])
         self._initial = dict(_hashable(content["initial"]))
         self._entries = content["samples"]

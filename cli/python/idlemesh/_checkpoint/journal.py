@@ -44,8 +44,7 @@ class Journal:
         self._first_paths = {id(x): path for path, x in self._first_objects.items()}
         self._moved: dict[str, Path] = {}
         self.objects: dict[str, Any] = {}
-        """The objects that the run has swapped in or out, by their object_key. JSON cannot hold the objects themselves.
-        """
+        """The objects that the run has swapped in or out, by their object_key. JSON cannot hold them."""
         # An optimizer gives all its parameters the same count, so an entry lists groups of paths with one leaf each.
         self._groups: dict[tuple[Path, ...], int] = {}
         # These are the changes of the latest sample, or of the time before the first.
@@ -87,8 +86,7 @@ class Journal:
             self._latest[group] = leaf
 
     def _group_of(self, paths: tuple[Path, ...], leaf: Leaf) -> int | None:
-        """Returns the number of the group for some paths, without those that are not journaled. It is None if none is.
-        """
+        """Returns the number of the group that has the journaled ones among some paths, or None if it is empty."""
         group = None if leaf is True else self._groups.get(paths)
         if group is not None:
             return group

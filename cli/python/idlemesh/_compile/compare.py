@@ -212,8 +212,7 @@ class Comparison:
 
     @functools.cached_property
     def _stand_ins(self) -> dict[int, torch.Tensor]:
-        """Made-up elements for the variables in _made_earlier that only the mesh has, by the ID of their placeholder.
-        """
+        """Made-up elements for the placeholders in _made_earlier, by the ID of each placeholder."""
         generator = torch.Generator().manual_seed(0)
         return {id(x): _stand_in(x, generator) for x in self._made_earlier.values() if type(x) is Placeholder}
 
@@ -275,8 +274,7 @@ class Comparison:
 
     @contextmanager
     def _perturbed(self, seed: int, size: float) -> Iterator[None]:
-        """Multiplies the parameters and the batch by random noise of a relative size, for the duration of the context.
-        """
+        """Adds random noise of a relative size to the parameters and the batch, within the context."""
         # A new adapter has no effect on the activations, so the frozen vectors, such as those of norms, move too.
         found = (x for _, x, _ in self.before.tensors if type(x) is torch.nn.Parameter and not x.is_inference())
         parameters = [x for x in found if x.requires_grad or x.dim() == 1]
@@ -324,8 +322,7 @@ def require_agreement(
         name = wrong[0]
         raise Unsupported(
             f"the traced graph differs from eager PyTorch in {', '.join(wrong[:3])}, by {errors[name]:.3g} where "
-            f"{limits[name]:.3g} would be rounding; to run it all the same, pass {_OPT_OUT}"
-            + recording.describe(name)
+            f"{limits[name]:.3g} would be rounding; to run it all the same, pass {_OPT_OUT}" + recording.describe(name)
         )
 
 

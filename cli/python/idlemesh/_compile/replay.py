@@ -141,8 +141,7 @@ class _Replay:
         return self._store(call, formula(*args, **kwargs))
 
     def _store(self, call: Call, value: torch.Tensor) -> torch.Tensor:
-        """Returns a value as the result of a call: copied into the operand if the call is in place, or else laid out.
-        """
+        """Copies a value into a call's result, which is the first operand if the call works in place."""
         if schema_of(call.op).written:
             target: torch.Tensor = self._values[call.args[0][1]]  # type: ignore[index]
             return target.copy_(value)

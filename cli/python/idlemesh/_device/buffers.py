@@ -95,8 +95,7 @@ class Value:
         return whole if self.parent is None else Value(whole.buffer, self.layout, self.parent.of(whole), self.path)
 
     def within(self, whole: torch.Tensor) -> torch.Tensor:
-        """Returns the part of a host tensor that this value is of its buffer. The tensor must have the buffer's layout.
-        """
+        """Applies this view to a host tensor that has the buffer's layout."""
         shape, stride, offset, dtype = self.layout
         start = (int(whole.storage_offset()) - self.buffer.layout.offset) * whole.element_size() // dtype.itemsize
         return torch.empty(0, dtype=dtype).set_(whole.untyped_storage(), start + offset, shape, stride)

@@ -434,8 +434,7 @@ class Dispatcher:
         return self.copy_of(x) if isinstance(x, torch.Tensor) and not isinstance(x, DeviceTensor) else x
 
     def copy_of(self, tensor: torch.Tensor) -> DeviceTensor:
-        """Returns a device tensor with the elements that a host tensor has now, since the script may change them later.
-        """
+        """Returns a device tensor with a host tensor's present elements, which the script may change later."""
         elements = tensor.detach()
         for axis, stride in enumerate(tensor.stride()):
             if stride == 0 and tensor.shape[axis] > 1:

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 import torch.nn.functional as F
@@ -65,6 +65,16 @@ class _Download(torch.autograd.Function):
         return DeviceTensor.backend.move(gradient.clone()) if is_plain else gradient
 
 
+class _SimplifiedMask(NamedTuple):
+    """The arguments and the result of a call of _split_mask."""
+
+    mask: Tensor
+    size: tuple[int, int]
+    elements: Tensor
+    """A copy of the mask, which shows whether the script has changed it since."""
+    result: tuple[Tensor | None, bool]
+
+
 class Functions(TorchFunctionMode):
     """The TorchFunctionMode of a session. It has a handler for each function that must behave otherwise on the mesh."""
 
@@ -72,7 +82,7 @@ class Functions(TorchFunctionMode):
         super().__init__()
         self._dispatcher = dispatcher
         self._placement = placement
-        self._mask: tuple[Tensor, tuple[int, int], Tensor, tuple[Tensor | None, bool]] | None = None
+        self._mask: _SimplifiedMask | None = None
         writers = [name for name in dir(Tensor) if name.endswith("_") and name[0] != "_" and name not in _NOT_WRITING]
         writers += [*(f"__i{name}__" for name in _IN_PLACE_OPERATORS), "__setitem__"]
         self._handlers: dict[Any, _Handler] = {getattr(Tensor, name): self._write for name in writers}
@@ -199,8 +209,7 @@ class Functions(TorchFunctionMode):
         return _Download.apply(tensor)
 
     def _with_host_indices(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Downloads all arguments but the first for a function that reads their memory directly, such as tensor_split.
-        """
+        """Downloads all arguments but the first, for a function such as tensor_split that reads their memory."""
 
         def on_host(x: Any) -> Any:
             return x.to_host() if isinstance(x, DeviceTensor) else x
@@ -230,13 +239,14 @@ class Functions(TorchFunctionMode):
     def _simplified(self, mask: Tensor, size: tuple[int, int]) -> tuple[Tensor | None, bool]:
         """Is like _split_mask, but gives all layers that share a mask the same result, which is uploaded once."""
         last = self._mask
-        if last is None or last[0] is not mask or last[1] != size or not torch.equal(last[2], mask):
-            last = self._mask = mask, size, mask.clone(), _split_mask(mask, size)
-        return last[3]
+        if last is None or last.mask is not mask or last.size != size or not torch.equal(last.elements, mask):
+            last = self._mask = _SimplifiedMask(mask, size, mask.clone(), _split_mask(mask, size))
+        return last.result
 
 
 def _on_device(replacement: Callable[..., Any]) -> _Handler:
     """Returns a handler that calls a replacement only if the call has a device tensor and none of float64."""
+
     def handler(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         is_wide = any(x.dtype is torch.float64 for x in tensors_in([args, *kwargs.values()]))
         return (replacement if _has_device_tensor(args, *kwargs.values()) and not is_wide else func)(*args, **kwargs)

@@ -125,8 +125,7 @@ class Placement:
                     _make_ordinary(tensor)
 
     def move_state(self, optimizer: torch.optim.Optimizer) -> None:
-        """Moves to the device the optimizer state that was loaded for parameters there. Step counts stay on the host.
-        """
+        """Moves the loaded optimizer state of the device's parameters there too. Step counts stay on the host."""
         for parameter, state in optimizer.state.items():
             for name, x in state.items():
                 is_on_host = type(x) is torch.Tensor and type(parameter) is DeviceTensor and name != "step"
@@ -134,8 +133,7 @@ class Placement:
                     state[name] = self._moved_state(x)
 
     def _moved_state(self, tensor: torch.Tensor) -> torch.Tensor:
-        """Moves a tensor of an optimizer's state. One that is mapped from a checkpoint is copied, as it is for a GPU.
-        """
+        """Moves a tensor of an optimizer's state. One that is mapped from a checkpoint is copied first."""
         if not tensor.untyped_storage().resizable():
             return self._dispatcher.move(tensor.detach().clone())
         self.promote(tensor)

@@ -126,8 +126,7 @@ class Guarding(TorchFunctionMode):
     """Makes tensors return each size that varies as a Size."""
 
     def __init__(self, point: Point, shape_of: Callable[[Tensor], Shape | None], guards: list[Guard]) -> None:
-        """shape_of gives the formulas of a tensor's shape, or None if that never varies. New guards go into the list.
-        """
+        """shape_of gives the formulas of a tensor's shape, or None if it is fixed. New guards go into the list."""
         super().__init__()
         self._point, self._shape_of, self._guards = point, shape_of, guards
         self._readers: dict[Any, Callable[..., Any]] = {
@@ -139,8 +138,7 @@ class Guarding(TorchFunctionMode):
         }
 
     def ignore_len(self) -> None:
-        """Lets len(tensor) return a plain int without a guard. Only recordings at other sizes then show how it is used.
-        """
+        """Lets len(tensor) return a plain int without a guard. Only probes at other sizes then show its effect."""
         del self._readers[Tensor.__len__]
 
     def around(self, function: Function) -> Function:

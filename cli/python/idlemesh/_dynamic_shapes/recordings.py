@@ -153,11 +153,11 @@ class Patterns:
     def __init__(self) -> None:
         # Each list has the patterns of one Example.kind, with the oldest first.
         self._patterns: dict[Hashable, list[Pattern]] = defaultdict(list)
-        self._examples: dict[Hashable, list[Example]] = defaultdict(list)  # by kind, with the latest first
+        # Each list has the examples of one Example.kind that await a pattern, with the latest first.
+        self._examples: dict[Hashable, list[Example]] = defaultdict(list)
 
     def find(self, example: Example) -> tuple[Pattern, Point] | None:
-        """Returns the oldest pattern that describes a recording, with the recording's point, or None if there is none.
-        """
+        """Returns the oldest pattern that describes a recording, with the recording's point, or else None."""
         for pattern in self._patterns[example.kind()]:
             point = pattern.axes.point_of(example.sizes)
             if point is not None and pattern.matches(example.recording, point):
@@ -233,8 +233,7 @@ class DynamicRecording:
         self._probe(point, batch, probe)
 
     def drop_guards(self) -> bool:
-        """Forgets the shape guards, so that no point is covered before a new probe. It reports whether there were any.
-        """
+        """Forgets the shape guards, so that a new probe is needed, and reports whether there were any."""
         guards, self._guards = self._guards, []
         return bool(guards)
 
@@ -314,7 +313,8 @@ class DynamicRecordings:
     def __init__(self) -> None:
         self._dynamic: list[DynamicRecording] = []
         self._specializations: dict[Sizes, Specialization | None] = {}
-        self._examples: dict[Hashable, list[Example]] = defaultdict(list)  # by kind, with the latest first
+        # Each list has the examples of one Example.kind that await a pattern, with the latest first.
+        self._examples: dict[Hashable, list[Example]] = defaultdict(list)
         self._failed_probes = 0
 
     def add(self, example: Example) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -24,6 +24,7 @@ from .._client.jobs import Job, Quote, quote, submit
 from .._format.onnx import input_names, sources_in
 from .._format.precision import Precision, runner_arguments
 from .._format.samples import Samples, outputs_of
+from .model import Model, PreparedBatch
 
 if TYPE_CHECKING:
     import torch
@@ -40,22 +41,6 @@ _ASSUMED_OUTPUT_BYTES = 8 << 20
 _JOBS_IN_FLIGHT = 2
 
 
-class Model(Protocol):
-    """Converts between a user's objects and a job's files."""
-
-    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
-        """Returns a batch's inputs, a value for restore, and the expected bytes of its outputs."""
-
-    def is_full(self) -> bool:
-        """Reports whether further batches need a new model, because the file has collected too much."""
-
-    def file(self) -> Path:
-        """Audits the traces that were reused, and returns an ONNX file that can run all batches so far."""
-
-    def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
-        """Returns the result of a batch."""
-
-
 @dataclass
 class ModelFactory:
     """Takes the place of a user's model for callers that bring their own Model."""
@@ -69,7 +54,7 @@ class _ONNXModel:
         self._path, self._inputs = path, input_names(path)
         self._largest_output = 0
 
-    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+    def prepare(self, batch: Any) -> PreparedBatch:
         if not isinstance(batch, Mapping):
             items = batch if isinstance(batch, (tuple, list)) else [batch]
             if len(items) != len(self._inputs):
@@ -77,7 +62,8 @@ class _ONNXModel:
             batch = dict(zip(self._inputs, items))
         if not all(is_tensor(x) for x in batch.values()):
             raise InvalidInput("a batch for an ONNX file must be an array, or a tuple or a dict of arrays")
-        return {name: np.asarray(x) for name, x in batch.items()}, None, self._largest_output or _ASSUMED_OUTPUT_BYTES
+        inputs = {name: np.asarray(x) for name, x in batch.items()}
+        return PreparedBatch(inputs, None, self._largest_output or _ASSUMED_OUTPUT_BYTES)
 
     def is_full(self) -> bool:
         return False

@@ -183,7 +183,6 @@ class ModuleTraces(Generic[T]):
 
 
 def _has_same_tensors(a: Recording, b: Recording) -> bool:
-    """Reports whether two recordings have the same layouts of weights, and Python has read the same elements in them.
-    """
+    """Reports whether two recordings agree in the weights' layouts, and in the elements that Python has read."""
     layouts = {x.key: x.layout for x in a.inputs if x.source == "variable"}
     return a.reads == b.reads and all(layouts.get(x.key, x.layout) == x.layout for x in b.inputs)

@@ -24,6 +24,7 @@ from .._compile.replay import NO_SLOTS, lower
 from .._compile.weight_files import WeightFiles
 from .._format.precision import Precision
 from .._ops.aten import DATA_DEPENDENT
+from .model import PreparedBatch
 from .module_traces import ModuleTraces, Recorded
 from .weights import Weights
 
@@ -67,7 +68,7 @@ class TracedModel:
         self._irreversible: list[str] = []  # The last recorded call has changed these opaque objects.
         self._seed, self._count = int(torch.randint(2**31, ())), 0
 
-    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+    def prepare(self, batch: Any) -> PreparedBatch:
         own = Batch.of(batch, is_readable=True)
         result = self._traces.get("forward", own, self._record_alone, functools.partial(self._result_of, own))
         self._count += 1
@@ -77,7 +78,7 @@ class TracedModel:
                 f"all batches must have the same number and types of tensors, but number {self._count} differs"
             )
         self._program.note_types(inputs)
-        return inputs, result, result.bytes
+        return PreparedBatch(inputs, result, result.bytes)
 
     def is_full(self) -> bool:
         return is_full(self._program, self._weights)

@@ -177,8 +177,7 @@ class Builder:
         return self.add(spec, aten.view.default, self.add(stored, aten.permute.default, node, order), list(spec.shape))
 
     def _scatter(self, child: Value, parent: Value, node: Node) -> Node:
-        """Is _write_back for any view. It applies the view to the parent's positions, and scatters the elements there.
-        """
+        """Writes any view back, by applying the view to the parent's positions and scattering the elements there."""
         shape, count = parent.spec.shape, math.prod(parent.spec.shape)
         flat = Spec(torch.Size([count]), parent.spec.dtype)
         positions = self.add(Spec(flat.shape, torch.int64), aten.arange.default, count)

@@ -32,7 +32,7 @@ from .._ops.fake_results import FakeResults
 from . import decompositions
 from .functional import VIEWS, Builder, Memory, Value, root, view
 
-REFUSAL = "refusal"  # the key in a node's meta for the number of the call that the runner cannot run
+REFUSAL = "refusal"  # Under this key, a node's meta has the number of the call that the runner cannot run.
 _VALUE = "_idlemesh_value"  # This attribute of a fake tensor holds its Value.
 _MAX_RECURSION = 6
 

@@ -5,7 +5,7 @@ The nodes that a rewrite replaces stay in the graph, without a path to its resul
 
 import operator
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch.fx import Node
@@ -19,6 +19,16 @@ from .static_values import static_value
 _MASK, _NOISE, _CAUSAL = -5, -4, -3  # These are the positions of attention's arguments, from the end.
 _AND = {"aten.bitwise_and", "aten.logical_and"}
 _KEEPING_ORDER = (aten.view.default, aten.clone.default, aten._to_copy.default)
+
+
+class _GradientUse(NamedTuple):
+    """A node that computes one of the gradients that LinearCrossEntropy returns too."""
+
+    node: Node
+    result: int
+    """The position of that gradient among the results of LinearCrossEntropy."""
+    is_transposed: bool
+    """Whether the node computes the transpose of that result."""
 
 
 def rewrite(builder: Builder, constants: Mapping[str, torch.Tensor], live: set[Node]) -> set[Node]:
@@ -185,10 +195,10 @@ class _Rewriter:
         is_real = _spec(node).dtype.is_floating_point and _spec(node.args[-1]).shape.numel() > 0
         return node if has_row_bias and is_real and _spec(node).shape == shape else None
 
-    def _gradient_uses(self, gradient: Node, head: Any) -> list[tuple[Node, int, bool]] | None:
-        """Returns the nodes that compute the gradients of a head's operands from that of its result, or None.
+    def _gradient_uses(self, gradient: Node, head: Any) -> list[_GradientUse] | None:
+        """Returns the nodes that compute the gradients of an output layer's operands from the gradient of the logits.
 
-        Each comes with the result of LinearCrossEntropy that it equals, and with whether it is the transpose of that.
+        It returns None if any other node reads that gradient.
         """
         (x, x_transposed), (weight, transposed) = _matrix(head.args[-2]), _matrix(head.args[-1])
         shape = _spec(head).shape
@@ -204,13 +214,13 @@ class _Rewriter:
                 elif is_matrix and user.target is aten.t.default:
                     views.append((user, not is_transposed))
                 elif is_product and not is_transposed and operands == [view, (weight, not transposed)]:
-                    uses.append((user, 1, False))
+                    uses.append(_GradientUse(user, 1, False))
                 elif is_product and is_transposed and operands == [view, (x, x_transposed)]:
-                    uses.append((user, 2, False))
+                    uses.append(_GradientUse(user, 2, False))
                 elif is_product and not is_transposed and operands == [(x, not x_transposed), view]:
-                    uses.append((user, 2, True))
+                    uses.append(_GradientUse(user, 2, True))
                 elif is_matrix and not is_transposed and is_column_sum:
-                    uses.append((user, 3, False))
+                    uses.append(_GradientUse(user, 3, False))
                 else:
                     return None
         return uses

@@ -16,7 +16,7 @@ from .aten import aten, define, is_transformed
 
 ATTENTION, ATTENTION_BACKWARD = define("Attention"), define("AttentionBackward")
 GENERATOR_STATE = define("GeneratorState", torch.Tag.nondeterministic_seeded)
-_KEY_WORDS = 3  # of the runner's generator state
+_KEY_WORDS = 3  # The state of the runner's generator has this many words.
 
 
 def attention(

@@ -113,8 +113,7 @@ class Packer:
         return Message(_join(parts, elements, stamp, position == len(commands)), reads, position)
 
     def note_full_reply(self) -> None:
-        """Takes note of a full reply, after which the service has skipped the rest of the message and its definitions.
-        """
+        """Takes note of a full reply. The service has then skipped the rest of the message, with any definitions."""
         self._sent -= self._sent_last
 
     def _definition_for(self, command: Command) -> bytes:

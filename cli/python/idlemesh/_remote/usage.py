@@ -52,8 +52,7 @@ class Submitter:
         self._options = options
 
     def submit(self, inputs: Mapping[str, PathLike], is_service: bool) -> Job:
-        """Submits a job of the run. It bypasses jobs.submit, whose hook is for the jobs that a script submits itself.
-        """
+        """Submits a job of the run. It bypasses jobs.submit, whose hook is for a script's own jobs."""
         options = {**self._next_options(), "service": is_service, "detach": True}
         model, inputs = self._with_model(inputs)
         command = jobs.submit_command(model, runner_arguments(self.precision), inputs, options)

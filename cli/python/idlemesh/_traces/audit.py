@@ -41,8 +41,7 @@ class Baseline:
         return Baseline(replace(frame, batch=batch), guards, outline, retrace)
 
     def guards_hold(self) -> bool:
-        """Reports whether the guarded values that no retrace can restore, such as os.environ, are as before the call.
-        """
+        """Reports whether the guarded values that no retrace can restore, such as os.environ, are unchanged."""
         return values_of(self.frame) == self.guards.values
 
 

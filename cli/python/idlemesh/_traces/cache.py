@@ -147,8 +147,7 @@ class TraceCache(Generic[Graph, SideEffects]):
             self.clear()
 
     def add_example(self, guards: Guards, example: Example) -> None:
-        """Takes note of a pure call that no dynamic recording covers, so that one can be fitted to several such calls.
-        """
+        """Takes note of a pure call that no dynamic recording covers, so that one can be fitted to such calls."""
         if guards.is_cacheable and guards.specialization is None:
             dynamic = self._dynamic.get(guards.branch) or DynamicRecordings()
             _put(self._dynamic, guards.branch, dynamic, _MAX_DYNAMIC_BRANCHES).add(example)
@@ -191,8 +190,7 @@ _Value = TypeVar("_Value")
 
 
 def _put(table: dict[Any, _Value], key: Hashable, value: _Value, limit: int) -> _Value:
-    """Stores a value as the newest item of an LRU table, drops the oldest if there are too many, and returns the value.
-    """
+    """Stores a value as the newest item of an LRU table, drops the oldest beyond a limit, and returns the value."""
     table.pop(key, None)
     table[key] = value
     if len(table) > limit:

@@ -76,6 +76,17 @@ class ProxyStep(NamedTuple):
     scalars: Array
 
 
+class _Kind(NamedTuple):
+    """Parameters that an optimizer treats alike."""
+
+    members: tuple[int, ...]
+    """Their indices among the optimizer's parameters."""
+    group: int
+    """The index of their parameter group."""
+    stand_in: Placeholder
+    """The one parameter that the proxy has for all of them."""
+
+
 class ProxyOptimizer:
     """A copy of an optimizer with one placeholder for each kind of parameter.
 
@@ -95,7 +106,7 @@ class ProxyOptimizer:
 
         self._proxy = object.__new__(type(optimizer))
         vars(self._proxy).update(vars(optimizer), state=defaultdict(dict))
-        self._kinds: list[tuple[tuple[int, ...], int, Placeholder]] = []  # Each item is one kind of parameter.
+        self._kinds: list[_Kind] = []
         for members in kinds.values():
             parameter = self._parameters[members[0]]
             stand_in = _like(parameter).requires_grad_(parameter.requires_grad)
@@ -103,7 +114,7 @@ class ProxyOptimizer:
             state = optimizer.state.get(parameter, {})
             self._proxy.state[stand_in] = {key: _like(x) for key, x in state.items() if _is_on_device(x)}
             self._proxy.state[stand_in] |= _counters(state)
-            self._kinds.append((tuple(members), numbers[members[0]], stand_in))
+            self._kinds.append(_Kind(tuple(members), numbers[members[0]], stand_in))
         # This has the counters of each kind, by its members.
         self._committed: dict[tuple[int, ...], dict[str, Any]] = {}
 

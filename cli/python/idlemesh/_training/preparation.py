@@ -13,7 +13,17 @@ from .._capture.side_effects import changed_names, is_plain_value
 from .._capture.snapshot import Leaf, Snapshot
 from .._capture.state import State, Variable
 from .._checkpoint import edits, origins
-from .._checkpoint.checkpoint import TRACE_FORMAT, Checkpoint, Header, Place, Span, StateFile, count_lines, kept_after
+from .._checkpoint.checkpoint import (
+    TRACE_FORMAT,
+    Checkpoint,
+    GeneratorStates,
+    Header,
+    Place,
+    Span,
+    StateFile,
+    count_lines,
+    kept_after,
+)
 from .._checkpoint.generators import TORCH, Generators, checksum_of
 from .._checkpoint.journal import JOURNAL
 from .._format.kept import Plan, decide
@@ -36,8 +46,7 @@ class Preparation:
     """A run whose jobs are being written. Outside the context tracing, the user's objects are as they were."""
 
     def __init__(self, loop: Loop, checkpoint: Checkpoint | None = None, finishes: bool = False) -> None:
-        """With a checkpoint, the run is a further stage, unless finishes says that it completes the checkpoint's run.
-        """
+        """With a checkpoint, the run is a further stage, or with finishes it completes the checkpoint's own run."""
         self.loop, self._checkpoint, self._finishes = loop, checkpoint, finishes
         self._state = State(loop.roots)
         self._generators = Generators(self._state.backup(), {"loader": loop.loader, "validation": loop.validation})
@@ -260,17 +269,17 @@ class Preparation:
             frozen={name: self._frozen[name] for name in sorted(frozen)},
         )
 
-    def _used_generators(self, earlier: Header) -> dict[str, tuple[str, str, Sequence[int]]]:
+    def _used_generators(self, earlier: Header) -> dict[str, GeneratorStates]:
         """Returns the random generators' states for a header.
 
         It leaves out the generators that no run has drawn from, since the provider can read the journal.
         """
-        used: dict[str, tuple[str, str, Sequence[int]]] = {}
+        used: dict[str, GeneratorStates] = {}
         for name, last in self._generators.states().items():
             first = self._first_random[name]
-            outdated = earlier.generators[name][2] if name in earlier.generators else ()
+            outdated = earlier.generators[name].outdated if name in earlier.generators else ()
             if last != first or outdated:
-                used[name] = first, last, list(dict.fromkeys([*outdated, checksum_of(first)]))
+                used[name] = GeneratorStates(first, last, list(dict.fromkeys([*outdated, checksum_of(first)])))
         return used
 
 

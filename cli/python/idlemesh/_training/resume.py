@@ -108,7 +108,7 @@ class Start:
         header.edits = [*earlier.edits, (calls, list(late.items()))] if late else earlier.edits
         header.moved = earlier.moved
         self.inherited = dict(earlier.inherited)
-        self._generators.restore({name: first for name, (first, _, _) in earlier.generators.items()})
+        self._generators.restore({name: states.first for name, states in earlier.generators.items()})
 
     def _apply(
         self, checkpoint: Checkpoint, leaves: Mapping[Path, Leaf], own: Mapping[Path, Leaf], spared: Collection[Path]

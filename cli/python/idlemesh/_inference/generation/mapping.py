@@ -20,6 +20,7 @@ from ..._compile.program import Program
 from ..._compile.weight_files import WeightFiles
 from ..._format.contract import DONE_OUTPUT
 from ..._format.precision import Precision
+from ..model import PreparedBatch
 from ..module_traces import ModuleTraces, Recorded
 from ..traced_model import check_inference, is_full
 from ..weights import Weights
@@ -39,7 +40,7 @@ class _Graph(NamedTuple):
 
 
 class TracedGeneration:
-    """Adapts a language model's generate to the protocol Model of map.py."""
+    """Adapts a language model's generate to the protocol Model."""
 
     def __init__(
         self,
@@ -62,7 +63,7 @@ class TracedGeneration:
         self._pads = True
         self._compared_capacity = 0
 
-    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+    def prepare(self, batch: Any) -> PreparedBatch:
         arguments = arguments_of(self._model, batch, self._arguments)
         request = prepare(self._model, arguments)
         with torch.random.fork_rng(devices=[]), collecting_rarely():
@@ -72,7 +73,8 @@ class TracedGeneration:
             first = self._graph(prefill, request, (inputs.step(0), inputs.prompt))
             later = self._graph(decode, request, (inputs.step(1),), first.state) if inputs.count > 1 else first
         script = script_of(inputs, first.number, later.number, self._generator)
-        return script, (arguments, replace(request, inputs={}, encoder_inputs={})), 4 * first.state.tokens.numel()
+        hint = arguments, replace(request, inputs={}, encoder_inputs={})
+        return PreparedBatch(script, hint, 4 * first.state.tokens.numel())
 
     def is_full(self) -> bool:
         return is_full(self._program, self._weights)

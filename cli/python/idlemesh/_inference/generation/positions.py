@@ -26,7 +26,8 @@ class PositionRanges(TorchFunctionMode):
     def __init__(self, position: Tensor, last: int) -> None:
         super().__init__()
         self._last = last
-        self._offsets = WeakIdKeyDictionary()  # of the tensors that are the position plus a number
+        # For each tensor that is the position plus a number, this has that number.
+        self._offsets = WeakIdKeyDictionary()
         self._offsets[position] = 0
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:

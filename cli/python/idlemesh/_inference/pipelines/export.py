@@ -161,8 +161,7 @@ class PipelineExport:
         modes: Sequence[tuple[float, bool]],
         is_strict: bool,
     ) -> list[_Schedule]:
-        """Traces every combination of settings. Unless is_strict, it skips the step counts that the scheduler refuses.
-        """
+        """Traces every combination of settings. Unless is_strict, it skips step counts that the scheduler refuses."""
         schedules = []
         with progress_bar(True, desc="tracing", total=sum(counts), unit="step", leave=False) as bar:
             for count in counts:

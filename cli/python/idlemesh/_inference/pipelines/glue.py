@@ -77,8 +77,7 @@ class GlueRecorder(Recorder):
         return self._copy(tensor)
 
     def _copy(self, tensor: torch.Tensor) -> int:
-        """Adds a host tensor as a constant, and returns its number. A large one is sent without its zeros or repeats.
-        """
+        """Adds a host tensor as a constant, and returns its number. A large one is not sent if it only repeats."""
         if is_stale(tensor):
             return self._constant(tensor)  # _constant raises the refusal for a stale tensor.
         with torch._C._DisableTorchDispatch():

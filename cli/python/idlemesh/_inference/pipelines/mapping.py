@@ -13,12 +13,13 @@ from ..._base.tree import Array
 from ..._compile.weight_files import WeightFiles
 from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision
+from ..model import PreparedBatch
 from .scripts import FLAGS, IMAGES, Pool, ScriptedProgram, encode_script
 from .tracing import PipelineTracer
 
 
 class TracedPipeline:
-    """Adapts a diffusers pipeline to the protocol Model of map.py. The hint for an item is its number of images."""
+    """Adapts a diffusers pipeline to the protocol Model. The hint for an item is its number of images."""
 
     def __init__(
         self, pipeline: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool
@@ -27,13 +28,13 @@ class TracedPipeline:
         files = WeightFiles(lambda: (x for x in vars(pipeline).values() if isinstance(x, torch.nn.Module)))
         self._program = ScriptedProgram(directory, self._tracer.weights, precision, files=files)
 
-    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+    def prepare(self, batch: Any) -> PreparedBatch:
         if not isinstance(batch, (str, Mapping)):
             raise InvalidInput(f"an item for a pipeline is a prompt or a dict of arguments, not {type(batch).__name__}")
         call = self._tracer.call({"prompt": batch} if isinstance(batch, str) else batch)
         data = Pool(np.float32)
         script = encode_script(self._program.add(call), lambda piece: [data.add(np.asarray(piece))])
-        return {SCRIPT_INPUT: script, DATA_INPUT: data.vector()}, call.shape[0], math.prod(call.shape)
+        return PreparedBatch({SCRIPT_INPUT: script, DATA_INPUT: data.vector()}, call.shape[0], math.prod(call.shape))
 
     def is_full(self) -> bool:
         return self._program.is_full()
