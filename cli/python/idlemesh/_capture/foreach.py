@@ -20,12 +20,10 @@ def call_for_each(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> li
     if stem in ("addcmul", "addcdiv") and len(args) == 4 and isinstance(args[3], torch.Tensor):
         args = [*args[:3], args[3].tolist()]
 
-    results = []
     count = next(len(arg) for arg in args if isinstance(arg, (list, tuple)))
-    for i in range(count):
-        own = [arg[i] if isinstance(arg, (list, tuple)) else arg for arg in args]
-        options = dict(kwargs)
-        if stem in ("addcmul", "addcdiv") and len(own) == 4:
-            options["value"] = own.pop()
-        results.append(single(*own, **options))
+    rows = zip(*(arg if isinstance(arg, (list, tuple)) else [arg] * count for arg in args), strict=True)
+    if stem in ("addcmul", "addcdiv") and len(args) == 4:  # The ordinary operators take this factor only by name.
+        results = [single(*row[:3], **kwargs, value=row[3]) for row in rows]
+    else:
+        results = [single(*row, **kwargs) for row in rows]
     return results if name == stem else None

@@ -32,7 +32,7 @@ from .recording import (
     schema_of,
 )
 from .scalars import digest, liftable
-from .signatures import Signature, SignatureCache, draw_seed, encode_call
+from .signatures import CallEncoder, Signature, SignatureCache, draw_seed
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
 _MAX_DRAWN_ELEMENTS = 16  # A larger random tensor is taken for noise, which Python code does not read.
@@ -355,11 +355,12 @@ class Recorder(TorchDispatchMode):
     def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Records one call, and returns its results. The call also runs if its operands are known and it is small."""
         lifted = liftable(op, args)
-        # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round.
-        templates, tensors, scalars = encode_call(lifted or args, kwargs, None if lifted is None else math.inf)
+        # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round. The recorder
+        # does not keep the encoder, because that reference cycle would keep its tensors alive.
+        encoder = CallEncoder(Placeholder, self._layout_of, lift_limit=math.inf)
+        key, tensors, scalars = encoder.encode(op, lifted or args, kwargs, lifts=lifted is not None)
         operands = list(map(self.number, tensors))
-        layouts = tuple(map(self.recording.layouts.__getitem__, operands))
-        signature = self._signatures.of(op, templates, layouts, scalars)
+        signature = self._signatures.get(key) or self._signatures.add(op, key, scalars)
         if signature.is_unsupported:
             self._refuse(f"the mesh lacks the operator {op.overloadpacket}, which is used")
         call = signature.call_on(operands, len(self.recording.scalars))
@@ -396,6 +397,9 @@ class Recorder(TorchDispatchMode):
         self.recording.calls.append(call._replace(results=tuple(numbers)))
         self.recording.locations.append(self._location())
         return signature.nest(results, tensors)
+
+    def _layout_of(self, tensor: torch.Tensor) -> Layout:
+        return self.recording.layouts[self.number(tensor)]
 
     def _run(self, call: Call) -> Any:
         args, kwargs = arguments(call, self._values.__getitem__, self.recording.scalars.__getitem__)

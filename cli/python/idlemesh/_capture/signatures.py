@@ -6,8 +6,8 @@ operands, and its other arguments apart from the lifted numbers. A model repeats
 
 Both users take the same three steps for each call:
 
-1. encode_call takes the tensors and the lifted numbers out of the arguments.
-2. SignatureCache.of finds the Signature, which says what the call creates, changes and returns.
+1. A CallEncoder takes the tensors and the lifted numbers out of the arguments, and makes a key of the rest.
+2. A SignatureCache has the Signature for that key, which says what the call creates, changes and returns.
 3. The user makes a tensor of its own class for each layout in Signature.created, and returns Signature.nest of those.
 
 Their subclasses of Signature differ in what happens to a call that cannot be recorded: a script runs it on the client,
@@ -15,11 +15,12 @@ while a traced function is refused.
 """
 
 import functools
+import itertools
 import logging
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 import torch
 from torch import Tensor
@@ -46,53 +47,89 @@ SEED_LIMIT = 2**62  # The seed of each random call is below this bound.
 _DATA_DEPENDENT_TAGS = {torch.Tag.data_dependent_output, torch.Tag.dynamic_output_shape}
 _MAX_SIGNATURES = 100_000
 
-Templates = tuple[Hashable, ...]
-"""The arguments of a call in the notation of recording.py, with its tensors and its lifted numbers counted from zero.
+CallKey = tuple[Hashable, ...]
+"""Identifies a call's signature. It is flat, because hashing and comparing nested tuples would slow a script down.
 
-The first item holds the names of the keyword arguments, whose values follow those of the positional arguments.
+It has the operator's ID, the names of the keyword arguments, and then these items for the arguments in their order:
+
+- A tensor is a named tuple that describes it, usually its Layout.
+- A lifted number is its type, which is int or float.
+- A list is (LIST, its length), followed by its items.
+- Any other argument is its template; see recording.py.
 """
 
 
-def encode_call(
-    args: Sequence[Any], kwargs: Mapping[str, Any], lift_limit: float | None
-) -> tuple[Templates, list[Any], list[float]]:
-    """Splits a call's arguments into their templates, their tensors and their lifted numbers.
+class CallEncoder:
+    """Splits calls into their keys, their tensors and their lifted numbers. A script's step makes thousands of them."""
 
-    Floats are lifted, and so are integers whose magnitude is at most lift_limit. With None, no number is lifted. The
-    result is a plain tuple because a script calls this function thousands of times in each step.
-    """
-    tensors: list[Any] = []
-    scalars: list[float] = []
-    if kwargs:
-        return _encode([tuple(kwargs)], (*args, *kwargs.values()), lift_limit, tensors, scalars), tensors, scalars
-    return _encode([()], args, lift_limit, tensors, scalars), tensors, scalars
+    def __init__(self, usual_tensor: type[Tensor], describe: Callable[[Any], Hashable], lift_limit: float) -> None:
+        """describe gives a tensor's item in a key. No integer is lifted whose magnitude exceeds lift_limit.
+
+        usual_tensor is the class that most tensors will have, which is recognised faster than the others.
+        """
+        self._usual_tensor = usual_tensor
+        self._describe = describe
+        self._lift_limit = lift_limit
+
+    def encode(
+        self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any], lifts: bool
+    ) -> tuple[CallKey, list[Any], list[float]]:
+        """Returns a call's key, its tensors and its lifted numbers, of which there are none unless lifts is set."""
+        key: list[Any] = [id(op), ()]  # Hashing an operator would call a Python function.
+        tensors: list[Any] = []
+        scalars: list[float] = []
+        if kwargs:
+            key[1] = tuple(kwargs)
+            args = (*args, *kwargs.values())
+        self._add(args, lifts, key, tensors, scalars)
+        return tuple(key), tensors, scalars
+
+    def _add(self, items: Iterable[Any], lifts: bool, key: list[Any], tensors: list[Any], scalars: list[float]) -> None:
+        describe = self._describe
+        for x in items:
+            kind = type(x)
+            if kind is self._usual_tensor:
+                key.append(describe(x))
+                tensors.append(x)
+            elif lifts and (kind is float or kind is int and abs(x) <= self._lift_limit):
+                key.append(kind)
+                scalars.append(x)
+            elif kind is int or x is None:
+                key.append(x)
+            elif kind is bool:
+                key.append((BOOL, x))
+            elif kind is float:
+                key.append((FLOAT, x.hex()))
+            elif kind is list or kind is tuple or kind is torch.Size:
+                key.append((LIST, len(x)))
+                self._add(x, False, key, tensors, scalars)
+            elif isinstance(x, Tensor):
+                key.append(describe(x))
+                tensors.append(x)
+            else:
+                key.append((COMPLEX, x) if kind is complex else x)
 
 
-def _encode(
-    templates: list[Hashable], items: Iterable[Any], lift_limit: float | None, tensors: list[Any], scalars: list[float]
-) -> Templates:
-    """Returns the given templates followed by one for each item, and appends to the lists tensors and scalars."""
-    for x in items:
-        kind: Any = type(x)
-        if kind is int and (lift_limit is None or abs(x) > lift_limit):
-            templates.append(x)
-        elif isinstance(x, Tensor):
-            templates.append((TENSOR, len(tensors)))
-            tensors.append(x)
-        elif lift_limit is not None and (kind is float or kind is int):
-            templates.append((SCALAR, len(scalars), kind))
-            scalars.append(x)
-        elif isinstance(x, (list, tuple)):
-            templates.append(_encode([LIST], x, None, tensors, scalars))
-        elif kind is float:
-            templates.append((FLOAT, x.hex()))
-        elif kind is bool:
-            templates.append((BOOL, x))
-        elif kind is complex:
-            templates.append((COMPLEX, x))
-        else:
-            templates.append(x)
-    return tuple(templates)
+def _decode(op: Any, key: CallKey) -> tuple[Call, list[Any]]:
+    """Returns the call that a key stands for, and the descriptions of its tensors."""
+    names: Any = key[1]
+    items = iter(key[2:])
+    operands: list[Any] = []
+    scalars = itertools.count()
+
+    def template(item: Any) -> Any:
+        if item is int or item is float:
+            return SCALAR, next(scalars), item
+        if type(item) is tuple and item[0] == LIST:
+            return LIST, *[template(next(items)) for _ in range(item[1])]
+        if isinstance(item, tuple) and type(item) is not tuple:
+            operands.append(item)
+            return TENSOR, len(operands) - 1
+        return item
+
+    templates = tuple(map(template, items))
+    end = len(templates) - len(names)
+    return Call(op, templates[:end], tuple(zip(names, templates[end:])), ()), operands
 
 
 class Signature:
@@ -165,9 +202,8 @@ class Signature:
 
     def nest(self, flat: Sequence[Any], tensors: Sequence[Tensor]) -> Any:
         """Is the inverse of flatten. The tensors are the call's operands, which a call in place returns."""
-        if len(self.returned) == 1 and type(self.results) is Layout:
-            operand = self.returned[0]
-            return flat[0] if operand is None else tensors[operand]
+        if self.returned == [None] and type(self.results) is Layout:
+            return flat[0]
         remaining = iter(flat)
         nested = []
         for operand, layouts in zip(self.returned, self._by_result(self.results)):
@@ -185,23 +221,21 @@ class Signature:
 _Signature = TypeVar("_Signature", bound=Signature)
 
 
-class SignatureCache(Generic[_Signature]):
-    """The signatures that a script or a tracer has met. It is not safe for concurrent use."""
+class SignatureCache(dict[CallKey, _Signature]):
+    """The signatures that a script or a tracer has met. Use get, and add after a miss."""
 
     def __init__(self, create: Callable[[Call, Any, Sequence[float], FakeTensorMode], _Signature]) -> None:
-        """The function create makes a missing signature from its call, its operands, its scalars and a fake mode."""
+        """The function create makes a signature from its call, its operands, its scalars and a fake mode."""
+        super().__init__()
         self._create = create
         self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
-        self._known: dict[Hashable, _Signature] = {}
 
-    def of(self, op: Any, templates: Templates, operands: tuple[Hashable, ...], scalars: Sequence[float]) -> _Signature:
-        """Returns the signature of an encoded call. The operands describe its tensors, usually by their layouts."""
-        key = id(op), templates, operands  # Hashing an operator would call a Python function.
-        signature = self._known.get(key)
-        if signature is None:
-            if len(self._known) == _MAX_SIGNATURES:
-                self._known.clear()
-            signature = self._known[key] = self._create(_call_of(op, templates), operands, scalars, self._fake_mode)
+    def add(self, op: Any, key: CallKey, scalars: Sequence[float]) -> _Signature:
+        """Creates and returns the signature of a call that a CallEncoder has split."""
+        if len(self) == _MAX_SIGNATURES:
+            self.clear()
+        call, operands = _decode(op, key)
+        signature = self[key] = self._create(call, operands, scalars, self._fake_mode)
         return signature
 
 
@@ -224,12 +258,6 @@ def without_shape_errors() -> Iterator[None]:
         yield
     finally:
         logger.disabled = was_disabled
-
-
-def _call_of(op: Any, templates: Templates) -> Call:
-    names: Any = templates[0]
-    end = len(templates) - len(names)
-    return Call(op, templates[1:end], tuple(zip(names, templates[end:])), ())
 
 
 def _grouped_mm(a: torch.Tensor, b: torch.Tensor, offsets: Any = None, *_: Any) -> torch.Tensor:

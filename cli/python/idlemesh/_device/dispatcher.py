@@ -7,10 +7,10 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from operator import attrgetter
 from typing import Any
 
 import torch
-from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.utils import _pytree as pytree
 from torch.utils._python_dispatch import _disable_current_modes
 
@@ -19,15 +19,15 @@ from .._base.source import Location, here
 from .._capture.foreach import call_for_each
 from .._capture.function import dense_layout
 from .._capture.placeholder import Layout
-from .._capture.recording import Call, flattened, schema_of, written_tensors
+from .._capture.recording import flattened, schema_of, written_tensors
 from .._capture.scalars import LARGEST_EXACT_INTEGER, POWERS, formula_of, liftable
-from .._capture.signatures import SignatureCache, draw_seed, encode_call
+from .._capture.signatures import CallEncoder, SignatureCache, draw_seed
 from .._ops.aten import aten, functional_variant, name_of, tensors_in
 from .buffers import Buffer, Entry, Owner, Value, Zeros
 from .collector import Collector
 from .executor import Executor
 from .memory import have_same_bytes, is_shared
-from .signatures import DeviceSignature, Reinterpreted, Route, is_storable
+from .signatures import DeviceSignature, Route, is_storable
 from .statistics import Statistics
 from .tensor import DeviceTensor, wrap
 
@@ -66,7 +66,9 @@ class Dispatcher:
         self._process = os.getpid()
         self._plain_keys = torch._C._dispatch_tls_local_include_set(), torch._C._dispatch_tls_local_exclude_set()
         self._ids = itertools.count(1)
-        self._signatures = SignatureCache(self._new_signature)
+        # A larger integer stays in the signature, where it keeps its exact value at the cost of a graph of its own.
+        self._encoder = CallEncoder(DeviceTensor, attrgetter("_value.key"), lift_limit=LARGEST_EXACT_INTEGER)
+        self._signatures = SignatureCache(DeviceSignature)
         # This has the device's copy of each host tensor that the queue reads, by the host tensor's ID.
         self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}
         # This is true while autograd has recorded calls whose backward pass is still to come.
@@ -311,17 +313,19 @@ class Dispatcher:
 
         With lifts, the call's Python numbers become inputs of the graph. A random call has a seed.
         """
-        # A larger integer stays in the signature, where it keeps its exact value at the cost of a graph of its own.
-        templates, tensors, scalars = encode_call(args, kwargs, LARGEST_EXACT_INTEGER if lifts else None)
-        keys = []
-        for tensor in tensors:
-            if type(tensor) is not DeviceTensor:
-                return self._call_with_host_tensors(op, args, kwargs, lifts, seed)
-            keys.append(tensor._value.key)
+        fallback: Handler | None = None
         try:
-            signature = self._signatures.of(op, templates, tuple(keys), scalars)
+            key, tensors, scalars = self._encoder.encode(op, args, kwargs, lifts)
+            signature = self._signatures.get(key)
+        except AttributeError:  # A tensor is on the host, and so has no value on the device.
+            fallback = functools.partial(self._call_with_host_tensors, lifts=lifts, seed=seed)
         except TypeError:  # An argument cannot be hashed.
-            return self.run_on_client(op, args, kwargs, "the mesh cannot take one of its arguments")
+            fallback = functools.partial(self.run_on_client, reason="the mesh cannot take one of its arguments")
+        if fallback is not None:  # Within an except clause, the executor would take a read for a provisional one.
+            return fallback(op, args, kwargs)
+        if signature is None:
+            with self.outside_script():
+                signature = self._signatures.add(op, key, scalars)
         route = signature.route
         if route is _VIEW:
             return _views_of(signature, tensors[0])
@@ -330,12 +334,6 @@ class Dispatcher:
         if route is Route.CONSTANT:
             return signature.results
         return self.run_on_client(op, args, kwargs, None if route is Route.READ else _reason(tensors, kwargs))
-
-    def _new_signature(
-        self, call: Call, keys: Sequence[Layout | Reinterpreted], scalars: Sequence[float], mode: FakeTensorMode
-    ) -> DeviceSignature:
-        with self.outside_script():
-            return DeviceSignature(call, keys, scalars, mode)
 
     def _enqueue(
         self,
@@ -375,6 +373,9 @@ class Dispatcher:
         if signature.creates_one_tensor:
             returned = self._new(signature.results, next(self._ids))
             created = [returned._value]
+        elif signature.returned_operand is not None:
+            returned = tensors[signature.returned_operand]
+            created = []
         else:
             results = [None if layout is None else self._new(layout, next(self._ids)) for layout in signature.created]
             created = [result._value for result in results if result is not None]

@@ -55,6 +55,8 @@ class DeviceSignature(Signature):
         super().__init__(call, operands, scalars)
         self.route = self._choose_route(mode, any(isinstance(key, Reinterpreted) for key in keys))
         self.creates_one_tensor = self.returned == [None] and isinstance(self.results, Layout)
+        self.returned_operand = self.returned[0] if len(self.returned) == 1 else None
+        """The position of the operand that is the call's only result, as with add_, or None."""
 
         integers: list[int] = []
         created = tuple(self.created) if self.route in (Route.QUEUE, Route.VIEW) else ()
