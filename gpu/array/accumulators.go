@@ -10,10 +10,12 @@ import (
 // values between calls of Map, and are not safe for concurrent use outside a kernel.
 type Sums struct{ cells []int64 }
 
-// Minima is like Sums for the least values.
+// Minima is a list of integers that all items of a kernel can lower, so that each ends as the least value offered to
+// it. It is copied and shared like [Sums].
 type Minima struct{ cells []int64 }
 
-// Maxima is like Sums for the greatest values.
+// Maxima is a list of integers that all items of a kernel can raise, so that each ends as the greatest value offered to
+// it. It is copied and shared like [Sums].
 type Maxima struct{ cells []int64 }
 
 // NewSums returns n cells that are zero.

@@ -93,7 +93,7 @@ func (a *Array) rank() int { return len(a.shape()) }
 // axis checks an axis, and resolves a negative one from the end.
 func (a *Array) axis(axis int) int { return a.axisOf(axis, a.rank()) }
 
-// axisOf is like axis for a result with the given rank.
+// axisOf checks an axis of a result with the given rank, and resolves a negative one from the end.
 func (a *Array) axisOf(axis, rank int) int {
 	if axis < -rank || axis >= rank {
 		abort.Errorf("axis %d is out of range for shape %v", axis, a.shape())
@@ -126,8 +126,9 @@ func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 	return out
 }
 
-// merge is like each for an operation on several arrays, such as concatenation. It promotes the arrays to one type, and
-// calls f with the first parts of all of them, and then with the second parts if there are any.
+// merge applies f, which may only move or select elements, to several arrays, as for a concatenation. It promotes the
+// arrays to one type. If an array of that type takes two tensors, for complex numbers or the limbs of large integers,
+// it calls f once with the first tensors of all arrays and once with the second.
 func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
 	arrays = promote(Bool, arrays...)
 	if arrays[0].wide != nil {

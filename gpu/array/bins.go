@@ -16,7 +16,7 @@ const (
 	tileLen = 1 << 19
 )
 
-// addFloatRows is addRows for floats and complex numbers.
+// addFloatRows returns a with rows[i] added to row numbers[i], for floats and complex numbers.
 func (a *Array) addFloatRows(numbers, rows *Array) *Array {
 	switch size := a.shape()[0]; {
 	case numbers.Size() <= maxRun:
@@ -65,8 +65,9 @@ func (a *Array) mostRepeats(size int) int {
 	return int(a.repeats.Load())
 }
 
-// addSortedRows is like addFloatRows for row numbers in ascending order, none of which occurs more than repeats times.
-// Each round replaces adjacent rows with the same number, up to maxRun at a time, by their sum.
+// addSortedRows returns a with rows[i] added to row numbers[i], for row numbers in ascending order, none of which
+// occurs more than repeats times. Each round replaces adjacent rows with the same number, up to maxRun at a time, by
+// their sum.
 func (a *Array) addSortedRows(numbers, rows *Array, repeats int) *Array {
 	for ; repeats > maxRun; repeats = repeats/maxRun + 2 {
 		n := numbers.Size()

@@ -8,7 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// comparison is like binary, except that it does not round integers to compare them with floats.
+// comparison converts a and x to a common type, and applies the comparison f to them. Unlike binary, it stays exact
+// when it compares floats with integers that float32 would round.
 func (a *Array) comparison(x Operand, f func(a, b *Array) *Array) *Array {
 	const beyondInt32 = 1 << 32
 	return a.then(func() *Array {

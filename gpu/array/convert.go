@@ -18,8 +18,8 @@ func (a *Array) AsType(t DType) *Array {
 	return a.then(func() *Array { return a.from(from32Bits).as(t).from(from32Bits) })
 }
 
-// Widen is like AsType, and also converts to Uint32, Int64, Uint64 and Float64. A module that calls it needs a provider
-// that runs own kernels.
+// Widen converts the elements to any type, including the wide types Uint32, Int64, Uint64 and Float64. It follows the
+// rules of [Array.AsType]. A module that calls it needs a provider that runs own kernels.
 func (a *Array) Widen(t DType) *Array {
 	return a.then(func() *Array { return a.from(from32Bits).convert(t, runKernel).from(from32Bits) })
 }
@@ -132,8 +132,8 @@ func (a *Array) signedBounds() interval {
 	return anyInt32()
 }
 
-// fitted is like convert, except that it aborts if an integer type cannot hold an element. It waits for the device to
-// find that out.
+// fitted converts the elements to the type t, and aborts if that is an integer type that cannot hold one of them. It
+// waits for the device to find that out.
 func (a *Array) fitted(t DType, run runner) *Array {
 	alwaysFits := a.dtype == t || a.dtype == Bool || t == Int64 && (a.dtype == Int32 || a.dtype == Uint32)
 	switch {
@@ -150,6 +150,8 @@ func (a *Array) fitted(t DType, run runner) *Array {
 	return a.convert(t, run)
 }
 
+// requireFit aborts unless the integer type T holds every element of a, after truncation if they are floats. It reads
+// only the least and the greatest element, for which it waits for the device.
 func requireFit[T number](a *Array) {
 	extremes := Stack(0, a.Min(), a.Max())
 	converted := readAs[T](extremes, 0, 2) // Overflow aborts for an integer source; a float saturates.

@@ -44,7 +44,8 @@ func divide(op own.Op, a, b *Array) *Array {
 	})
 }
 
-// divModFloats is like divMod for float32.
+// divModFloats returns the floored quotient of two float32 arrays, and the remainder, which has the sign of b. For a
+// divisor of zero, the quotient is a/b.
 func divModFloats(a, b *Array) (quotient, rest *Array) {
 	const largestQuotient = 1 << 44
 	// The remainder of a rounded quotient is exact, and each round finds over 22 bits of the quotient.

@@ -133,8 +133,9 @@ func (a *Array) pair(x Operand, least DType) (left, right *Array) {
 	return both[0], both[1]
 }
 
-// operand is like toArray for x, the second operand of an operation on a. A Go number takes on the type of a, or the
-// type least that the operation needs, so it need not fit in 32 bits if the operation is on floats or a wide array.
+// operand returns x, the second operand of an operation on a, as an array. It aborts if x is a failed array. A Go
+// number takes on the type of a, or the type least that the operation needs, so it need not fit in 32 bits if the
+// operation is on floats or a wide array.
 func (a *Array) operand(x Operand, least DType) *Array {
 	if b, ok := x.(*Array); ok {
 		abort.On(b.Err())

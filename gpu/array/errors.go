@@ -43,7 +43,8 @@ func try(operation func() *Array) (result *Array) {
 	return result
 }
 
-// then is like try for an operation on a, which runs only if a has not failed.
+// then returns the result of an operation on a. It returns a failed array if the operation aborts, or if a has failed,
+// in which case the operation does not run.
 func (a *Array) then(operation func() *Array) *Array {
 	return try(func() *Array {
 		abort.On(a.Err())
@@ -54,7 +55,8 @@ func (a *Array) then(operation func() *Array) *Array {
 // catch returns the error with which do aborts, as an *Error.
 func catch(do func()) error { return located(abort.Catch(do)) }
 
-// located is like locate, but returns nil and an error that is already an *Error unchanged.
+// located wraps err in an *Error with the file and line of the user's call. It returns err unchanged if that is nil or
+// already an *Error.
 func located(err error) error {
 	if _, ok := err.(*Error); err == nil || ok {
 		return err

@@ -18,7 +18,8 @@ func (a *Array) function(ofFloat64 any, ofFloat32 func(x *Array) *Array) *Array 
 	})
 }
 
-// apply is like function, with the built-in kernel's function f as the float32 implementation.
+// apply computes an elementwise float function: with the built-in kernel's function f in float32, or with the own
+// kernel ofFloat64 if a has a wide type.
 func (a *Array) apply(f kernel.Function, ofFloat64 any) *Array {
 	return a.function(ofFloat64, func(x *Array) *Array { return floats(x.tensor().Apply(f)) })
 }

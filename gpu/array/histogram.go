@@ -15,7 +15,9 @@ func (a *Array) Bincount(minLength int) *Array {
 	})
 }
 
-// WeightedBincount is like Bincount, but adds a weight for each element. The sums are floats, and as accurate as Sum.
+// WeightedBincount returns, for each integer from 0 on, the sum of the weights at the positions where it occurs in the
+// vector a. The result has at least minLength elements. The sums are floats, and as accurate as Sum. It waits for the
+// device whenever [Array.Bincount] would.
 func (a *Array) WeightedBincount(weights *Array, minLength int) *Array {
 	return a.then(func() *Array {
 		bins, n := a.asBins(minLength)

@@ -117,13 +117,14 @@ func floorDiv(x *lazy.Tensor, base int) *lazy.Tensor {
 // unsigned reduces x modulo a power of two, to the range from zero on.
 func unsigned(x *lazy.Tensor, base int) *lazy.Tensor { return x.Remainder(float32(base)) }
 
-// signed is like unsigned for the range of two's complement.
+// signed reduces x modulo the power of two base, to the range [-base/2, base/2) of two's complement.
 func signed(x *lazy.Tensor, base int) *lazy.Tensor {
 	half := float32(base / 2)
 	return unsigned(x.With(kernel.Plus, half), base).With(kernel.Minus, half)
 }
 
-// normalise is like fromLimbs for limbs that may have overflowed.
+// normalise returns the Int32 array high·2^16 + low, for limbs that may have outgrown their 16 bits. It carries the
+// excess of the low limb into the high one, which wraps as int32 does.
 func normalise(high, low *lazy.Tensor, bounds interval) *Array {
 	carry, low := splitAt(low, limbBase)
 	return fromLimbs(signed(high.Add(carry), limbBase), low, bounds)

@@ -27,12 +27,12 @@ const inSandbox = runtime.GOOS == "wasip1"
 // With an error, Load returns a failed array, so one check at the end of a computation covers it too.
 func Load(path string) (*Array, error) { return load(path, nil, nil) }
 
-// LoadExact is like Load, except that a file of uint32, int64, uint64 or float64 gives an array of that wide type.
-// A table gives int64 or float64. It fails for complex128.
+// LoadExact reads the same files as [Load], but does not narrow their numbers: a file of uint32, int64, uint64 or
+// float64 gives an array of that wide type, and a table gives int64 or float64. It fails for complex128.
 func LoadExact(path string) (*Array, error) { return load(path, nil, runKernel) }
 
-// LoadRows is like Load followed by At(Range(start, end)), but only those rows take device memory. The file may
-// therefore be larger than the device, and than the largest array.
+// LoadRows reads the rows from start to end of a file that [Load] accepts, with the result of At(Range(start, end)).
+// Only those rows take device memory, so the file may be larger than the device, and than the largest array.
 func LoadRows(path string, start, end int) (*Array, error) {
 	return load(path, &span{start, end, 1}, nil)
 }

@@ -44,8 +44,8 @@ func Map(kernel any, args ...any) *Array {
 	})
 }
 
-// MapAll is like Map for a kernel with any number of results, including none. With an error, it returns a failed array
-// for each.
+// MapAll runs a kernel with any number of results, including none, and returns an array for each result. With an error,
+// each of those is a failed array. [Map] describes kernels and their arguments.
 func MapAll(kernel any, args ...any) (results []*Array, err error) {
 	err = catch(func() { results = newMapping(kernel).run(args) })
 	if f := reflect.ValueOf(kernel); err != nil && f.Kind() == reflect.Func {

@@ -133,7 +133,7 @@ func fileTypes() []host.Type {
 	}
 }
 
-// readWide is like readNumbers for a wide type.
+// readWide returns the n numbers at an offset as a vector of the wide type t. It aborts for complex numbers.
 func (s *npySource) readWide(t DType, n int, offset int64) *Array {
 	if s.header.Complex {
 		abort.Errorf("no array holds complex128; use Load, which rounds it, or save a.view('f8')")

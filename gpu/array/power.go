@@ -48,7 +48,8 @@ func (a *Array) narrowPower(b *Array, x Operand) *Array {
 	return power(a.float(), b.float())
 }
 
-// widePower is like narrowPower for wide types.
+// widePower implements Pow for wide types. The exponent is passed twice: b has the type of a, and x is the caller's
+// operand. It aborts if an Int64 exponent is negative.
 func widePower(a, b *Array, x Operand) *Array {
 	if p, _, _ := realNumber(x); p == 0.5 { // NumPy has this shortcut too, which differs for -Inf.
 		return a.Sqrt()
@@ -64,7 +65,8 @@ func refuseNegativePower() {
 	abort.Errorf("an integer has no negative power; convert it with AsType(array.Float32)")
 }
 
-// wholePowers is like wholePower for an array of exponents.
+// wholePowers raises a to an array of integer exponents by repeated squaring. It aborts if a is Int32 and an exponent
+// is negative.
 func (a *Array) wholePowers(exponents *Array) *Array {
 	result, square, rest := Full(1), a, exponents.from(unchecked).Abs()
 	for range max(1, bits.Len(uint(exponents.bounds.magnitude()))) {

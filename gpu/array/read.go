@@ -36,8 +36,7 @@ func (a *Array) Item() (item float64, err error) {
 	return item, err
 }
 
-// Float32s returns the elements of a real array in row-major order, converted as by AsType, except that an
-// integer must fit.
+// Float32s returns the elements of a real array in row-major order, rounded to float32.
 func (a *Array) Float32s() (elements []float32, err error) {
 	if a.runner() != nil {
 		return readAll[float32](a)
@@ -46,7 +45,8 @@ func (a *Array) Float32s() (elements []float32, err error) {
 	return elements, err
 }
 
-// Int32s is like Float32s for int32.
+// Int32s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
+// integer does not fit in int32.
 func (a *Array) Int32s() (elements []int32, err error) {
 	if a.runner() != nil {
 		return readAll[int32](a)
@@ -55,22 +55,25 @@ func (a *Array) Int32s() (elements []int32, err error) {
 	return elements, err
 }
 
-// Complex64s is like Float32s for complex64.
+// Complex64s returns the elements in row-major order, converted to complex64 as by AsType.
 func (a *Array) Complex64s() (elements []complex64, err error) {
 	err = catch(func() { elements = a.AsType(Complex64).readComplex(0, a.Size()) })
 	return elements, err
 }
 
-// Float64s is like Float32s for float64.
+// Float64s returns the elements of a real array in row-major order, converted to float64.
 func (a *Array) Float64s() ([]float64, error) { return readAll[float64](a) }
 
-// Int64s is like Float32s for int64.
+// Int64s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
+// integer does not fit in int64.
 func (a *Array) Int64s() ([]int64, error) { return readAll[int64](a) }
 
-// Uint32s is like Float32s for uint32.
+// Uint32s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
+// integer does not fit in uint32.
 func (a *Array) Uint32s() ([]uint32, error) { return readAll[uint32](a) }
 
-// Uint64s is like Float32s for uint64.
+// Uint64s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
+// integer is negative.
 func (a *Array) Uint64s() ([]uint64, error) { return readAll[uint64](a) }
 
 func readAll[T number](a *Array) (elements []T, err error) {

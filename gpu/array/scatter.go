@@ -120,8 +120,8 @@ func (a *Array) addWideRows(numbers, rows *Array) *Array {
 	return a.Add(a.filled(0, a.shape()...).setRows(sorted, sums))
 }
 
-// setRows is like addRows, but overwrites the rows of a. The built-in kernel can only scatter-add, so setRows first
-// finds the last source row for each destination.
+// setRows returns the matrix a with row numbers[i] replaced by rows[i], for each i. If a number repeats, its last row
+// wins. The built-in kernel can only scatter-add, so setRows first finds the last source row for each destination.
 func (a *Array) setRows(numbers, rows *Array) *Array {
 	order := numbers.ArgSort(0)
 	sorted := numbers.At(order)

@@ -89,7 +89,7 @@ func (a *Array) SearchSorted(values *Array, side Side) *Array {
 	})
 }
 
-// sortsBefore is like Less in the order of Sort, which has NaN last.
+// sortsBefore returns a < b for each element in the order of Sort, which has NaN last.
 func sortsBefore(a, b *Array) *Array {
 	if b.dtype.isWhole() {
 		return a.Less(b)

@@ -115,6 +115,8 @@ func roundAll(dst []float32, elements []float64) {
 	}
 }
 
+// narrow converts integers to int32, and returns their bytes, which are valid until the converter's next use. It
+// extends c.bounds to cover them, and aborts if one does not fit.
 func narrow[T uint8 | int32 | int64 | uint64 | int](c *converter, elements []T) []byte {
 	words, bounds := slices.Grow(c.integers[:0], len(elements))[:len(elements)], c.bounds
 	for i, x := range elements {

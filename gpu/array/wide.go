@@ -52,7 +52,8 @@ type ExactElement interface {
 	uint32 | int64 | uint64 | float64
 }
 
-// FromSliceExact is like FromSlice, except that the array keeps the elements' wide type.
+// FromSliceExact returns an array with a copy of the elements, in row-major order. Without a shape it is a vector.
+// Unlike with [FromSlice], the array keeps the elements' wide type.
 func FromSliceExact[T ExactElement](elements []T, shape ...int) *Array {
 	return try(func() *Array {
 		a := uploadSlice(elements, runKernel)
@@ -69,7 +70,8 @@ func uploadSlice[T ExactElement](elements []T, run runner) *Array {
 	return uploadWide(t, []int{len(elements)}, run, read)
 }
 
-// uploadWide is like upload for a function that returns the memory of the elements.
+// uploadWide returns an array of the wide type t. It gets the elements piece by piece from read, which returns the
+// bytes of those from start to end.
 func uploadWide(t DType, shape []int, run runner, read func(start, end int) []byte) *Array {
 	n, width := count(shape), t.wideSize()/wordSize
 	words := graph().Empty(n * width)

@@ -46,7 +46,7 @@ func matrix(a *array.Array) (*array.Array, error) {
 	return a, err
 }
 
-// square is like matrix for a square one.
+// square converts an operand to float32, and fails unless it is a square matrix.
 func square(a *array.Array) (*array.Array, error) {
 	a, err := matrix(a)
 	if err == nil && a.Dim(0) != a.Dim(1) {

@@ -78,7 +78,8 @@ func fit(a, b *array.Array) (*array.Array, error) {
 // maxCondition is the condition number at which the rounding of float32 reaches the first digit of a solution.
 const maxCondition = 1 << 20
 
-// factorFullRank is like factor, but fails if the first n columns are nearly dependent, whatever the scale of each.
+// factorFullRank returns the QR decomposition of the first n columns of a, as factor does. It fails if those columns
+// are not finite, or if they are nearly dependent, whatever the scale of each.
 func factorFullRank(a *array.Array, n int) (*factorization, error) {
 	if err := requireFinite(a.Slice(1, 0, n)); err != nil {
 		return nil, err

@@ -67,7 +67,7 @@ func SolveLower(l, b *array.Array) (x *array.Array, err error) {
 	return solveTriangular(l, b, solveLower)
 }
 
-// SolveUpper is like SolveLower for the upper triangle.
+// SolveUpper returns the x with u·x = b, for a vector or a matrix b. It reads only the upper triangle of u.
 func SolveUpper(u, b *array.Array) (x *array.Array, err error) {
 	defer named("SolveUpper", &err)
 	return solveTriangular(u, b, solveUpper)

@@ -54,7 +54,7 @@ func (t Transform) turn() float64 {
 	return -2 * math.Pi
 }
 
-// parts returns how many parts the result has.
+// parts returns the number of floats in each element of the result: 1 if it is real, and 2 if it is complex.
 func (t Transform) parts() int {
 	if t.OnlyReal {
 		return 1
@@ -150,8 +150,9 @@ func (p *Planner) finishShort(t Transform, z *lazy.Tensor, earlier []int, radix 
 	return z.Transpose(1, 2, 0).Reshape(rows, t.parts(), z.Len()/(rows*t.parts()))
 }
 
-// finishLong is like finishShort for a transform whose butterflies would be larger than its data. It applies the
-// twiddle factors to z instead. Its matmul also transposes z, which puts the frequencies in order.
+// finishLong runs the last stage of a transform whose butterflies would be larger than its data. Unlike finishShort, it
+// therefore applies the twiddle factors to z. Its matmul also transposes z, which puts the frequencies in order. The
+// axes of the result are the rows, the real and imaginary parts, and the frequencies.
 func (p *Planner) finishLong(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
 	weights := p.cached(t, z, func() *lazy.Tensor { return t.lastWeights(p.stage(t, nil, radix), z) })
 	rows, done := z.Shape()[0], z.Shape()[1]

@@ -90,7 +90,8 @@ func (t *Tensor) Apply(f kernel.Function) *Tensor {
 // Combine returns f(t, u) for a binary function of the expression kernel, with broadcasting.
 func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor { return t.CombineIn(new(Tensor), f, u) }
 
-// CombineIn is like Combine, but may store the result in room, a zero Tensor of the caller's, to save an allocation.
+// CombineIn returns f(t, u) with broadcasting, as Combine does. To save an allocation, it may store the result in room,
+// which is a zero Tensor that the caller provides.
 func (t *Tensor) CombineIn(room *Tensor, f kernel.Function, u *Tensor) *Tensor {
 	if t.isConstant() && u.isConstant() {
 		if x, ok := fold(f, t.op.number(), u.op.number()); ok {
@@ -157,7 +158,7 @@ func newAngleReduction() *operation {
 	return &operation{code, 3, 6 + kernel.ExpFLOP}
 }
 
-// With is like Combine with a number.
+// With returns f(t, x) for each element of t, where f is a binary function of the expression kernel.
 func (t *Tensor) With(f kernel.Function, x float32) *Tensor { return t.Combine(f, t.graph.Full(x)) }
 
 // Select returns no where t is zero, and yes elsewhere.

@@ -218,6 +218,8 @@ func hasGaps(v *machine.Value, count int) bool {
 
 func (n *node) readsMemory() bool { return n.value != nil || n.term.count > 0 }
 
+// combineStrided computes a binary node with the binary kernel, which reads strided operands in place. That kernel
+// fuses nothing, so any inputs that were to be fused into n are computed first.
 func (g *Graph) combineStrided(n *node) *machine.Value {
 	for _, input := range n.inputs {
 		if input.isFused() {

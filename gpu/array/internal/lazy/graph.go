@@ -155,8 +155,8 @@ func (g *Graph) compute(shape []int, f computeFunc, inputs ...*Tensor) *Tensor {
 	return g.computeHeavy(shape, array.Count(shape), f, inputs...)
 }
 
-// computeHeavy is like compute for an expensive operation, such as a matmul. Its work, expressed as a number of
-// elementwise results, counts towards the limit at which the graph runs.
+// computeHeavy adds a node for an expensive operation, such as a matmul, whose commands f issues, and returns its
+// tensor. Its work, expressed as a number of elementwise results, counts towards the limit at which the graph runs.
 func (g *Graph) computeHeavy(shape []int, work int, f computeFunc, inputs ...*Tensor) *Tensor {
 	t := g.newTensor(general, shape)
 	t.compute = f

@@ -70,6 +70,10 @@ func (s *speculation) review() {
 	s.held = len(s.runs)
 }
 
+// mayBeTemporary reports whether the graph may assume, without a garbage collection, that the program has dropped the
+// tensor of n. Another node must read it, and the program must not have evaluated it or come back to it before. It and
+// its inputs must also be small: after a wrong guess it is computed again, so its handle keeps the inputs in the
+// device's memory.
 func (n *node) mayBeTemporary() bool {
 	if n.readers == 0 || n.owner.isNamed || n.len > maxTemporaryLen {
 		return false
@@ -82,6 +86,8 @@ func (n *node) mayBeTemporary() bool {
 	return true
 }
 
+// isPartOfExpression reports whether n looks like an intermediate result of one expression: it is a view, or an
+// elementwise result that can be fused into its only reader.
 func (n *node) isPartOfExpression() bool {
 	return n.kind == view || n.kind == elementwise && n.readers == 1 && n.fitsReader
 }

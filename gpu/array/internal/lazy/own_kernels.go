@@ -30,7 +30,7 @@ func (w Words) Len() int { return w.tensor.Len() }
 // Reshape returns the words in another shape.
 func (w Words) Reshape(shape ...int) Words { return Words{w.tensor.Reshape(shape...)} }
 
-// Eval is like Tensor.Eval.
+// Eval submits the commands that compute w, and does not wait for the device.
 func (w Words) Eval() { w.tensor.Eval() }
 
 // Read fills dst, which is aligned and a whole number of words, from the given word on.

@@ -105,7 +105,8 @@ func (t *Tensor) MatMul(u *Tensor) *Tensor {
 	return t.graph.computeHeavy(shape, work, compute, t, u)
 }
 
-// MatVec is like MatMul for a vector u, and a matrix or a vector t. As in NumPy, a vector adds no axis to the result.
+// MatVec returns the product of t, a matrix or a vector, with the vector u. As in NumPy, a vector adds no axis to the
+// result.
 func (t *Tensor) MatVec(u *Tensor) *Tensor {
 	shape, depth := t.shape[:len(t.shape)-1], u.len
 	rows := array.Count(shape)

@@ -56,7 +56,8 @@ func (t *Tensor) Slice(axis int, strides ...Stride) *Tensor {
 	return t.SliceAs(shape, axis, strides...)
 }
 
-// SliceAs is like Slice followed by a Reshape, in one node.
+// SliceAs selects positions of consecutive axes, from the given one on, and returns them in the given shape. It takes
+// one node, whereas Slice and Reshape take two.
 func (t *Tensor) SliceAs(shape []int, axis int, strides ...Stride) *Tensor {
 	count := array.Count(shape)
 	if count == t.len {

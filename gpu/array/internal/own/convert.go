@@ -79,7 +79,7 @@ func DigitInt64(x int64, shift int32) float32 { return digit(uint64(x)^1<<63, sh
 //idlemesh:kernel
 func DigitUint64(x uint64, shift int32) float32 { return digit(x, shift) }
 
-// DigitFloat64 is like DigitUint32. Its key puts NaN last, and is the same for both zeros.
+// DigitFloat64 returns one radix sort digit of a key that sorts like x, with NaN last and both zeros equal.
 //
 //idlemesh:kernel
 func DigitFloat64(x float64, shift int32) float32 {

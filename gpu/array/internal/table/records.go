@@ -153,7 +153,8 @@ func (r *recordReader) next() []string {
 	}
 }
 
-// nextPlain is like next if the following row is plain and in the buffer. Otherwise it reads nothing, and returns nil.
+// nextPlain returns the values of the next row if it is plain, which means that it has only unquoted numbers, and is
+// already in the buffer. Otherwise it consumes nothing and returns nil, and the caller must use next.
 func (r *recordReader) nextPlain() []float64 {
 	buffered, _ := r.text.Peek(r.text.Buffered())
 	if r.wholeSize == 0 {

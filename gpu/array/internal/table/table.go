@@ -47,7 +47,8 @@ func (t *Table) Floats(start int, dst []float64) {
 	})
 }
 
-// Integers is like Floats for a table of integers.
+// Integers fills dst with the cells of a table of integers from the given one on, in row-major order. It aborts if a
+// cell does not fit in int64.
 func (t *Table) Integers(start int, dst []int64) {
 	readCells(t, start, dst, func(cell string) int64 {
 		value, err := strconv.ParseInt(cell, 10, 64)
