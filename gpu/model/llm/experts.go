@@ -44,6 +44,8 @@ func (h *hostRouter) Group(rows, weights tensor.Tensor, r decoder.Routing) (coun
 	return counts
 }
 
+// group implements Group. It runs the recorded commands, reads the router's choices from the device, sorts them by
+// expert, and writes them to rows and weights. It returns the number of tokens of each expert.
 func (h *hostRouter) group(rows, weights tensor.Tensor, r decoder.Routing) (counts []int, err error) {
 	if err := h.flush(); err != nil {
 		return nil, err

@@ -75,13 +75,15 @@ func (f Footprint) Of(s Stage) uint64 {
 // Whole returns the stage that holds the whole model.
 func (f Footprint) Whole() Stage { return Stage{Head: true, End: len(f.Layers)} }
 
-// Measure returns the footprint of a model with an optional adapter. It runs the real loader on a device that only
-// counts.
+// Measure returns the device memory that the parts of a model need, with an optional adapter and a KV cache of the
+// given type. It runs the real loader on a device that only counts allocations.
 func Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits, kv KVType) (p Footprint, err error) {
 	return BatchOptions{KV: kv}.Measure(f, adapter, limits)
 }
 
-// Measure is like the function Measure for a Batch with these options. It ignores Stage.
+// Measure returns the device memory that a Batch with these options needs for its head, for the overhead of a stage and
+// for each layer, so that a caller can plan a split into stages. It runs the real loader on a device that only counts
+// allocations. It ignores o.Stage, and the adapter may be nil.
 func (o BatchOptions) Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits) (p Footprint, err error) {
 	const path = "model"
 	files, err := ByLayers(f, path)

@@ -36,6 +36,8 @@ func (b *Batch) AddAdapter(a *lora.Adapter) error {
 // HasAdapter reports whether n is a valid Chunk.Adapter.
 func (b *Batch) HasAdapter(n int) bool { return n >= 0 && n < len(b.adapters) }
 
+// loadAdapter uploads the LoRA factors for the projections of the layers that m holds. If m holds all layers, a tensor
+// of the adapter that matches no weight is an error.
 func (m *Model) loadAdapter(a *lora.Adapter) (decoder.Adapter, error) {
 	alloc, loaded := &tensor.Allocator{Device: m.dev}, map[string]tensor.Tensor{}
 	to := decoder.Adapter{Factors: map[*arch.Linear]decoder.Factors{}, Scale: a.Alpha / float64(a.Rank)}

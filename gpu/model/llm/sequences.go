@@ -59,6 +59,8 @@ func (s chunked) DeltaRule(l int, dst, qkv tensor.Tensor, g tensor.DeltaGates) t
 // contiguous implements decoder.Sequences for the single chunk of a Model.
 type contiguous struct{ chunked }
 
+// Attend applies RoPE, appends any keys and values to the layer's contiguous KV cache, and writes the attention output
+// of the last dst.Rows queries to dst.
 func (s contiguous) Attend(
 	l int, dst, q, k, v tensor.Tensor, r tensor.Rotation, o tensor.AttentionOptions,
 ) tensor.Tensor {
@@ -79,6 +81,8 @@ type paged struct {
 	batch *Batch
 }
 
+// Attend applies RoPE, stores any keys and values in the pages of their sequences, and writes the attention output of
+// each chunk to dst, unless dst has no rows.
 func (s paged) Attend(l int, dst, q, k, v tensor.Tensor, r tensor.Rotation, o tensor.AttentionOptions) tensor.Tensor {
 	b := s.batch
 	s.rotate(q, k, r)

@@ -34,6 +34,8 @@ func (l Layout) peftOrder(projection string, isB bool, n int) ([]int, error) {
 	return nil, nil
 }
 
+// ropeOrder returns where peft has each of the n rows of a query or key projection. GGUF interleaves the two halves of
+// each head, so that RoPE pairs adjacent elements.
 func (l Layout) ropeOrder(n int) ([]int, error) {
 	head := l.InterleavedHead
 	if n%head != 0 {

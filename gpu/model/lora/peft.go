@@ -20,7 +20,7 @@ var peftModules = map[string]string{
 	"ffn_down_shexp": "mlp.shared_expert.down_proj",
 }
 
-// linearAttentionModules is like peftModules for a layer with linear attention.
+// linearAttentionModules maps the GGUF name of each projection of linear attention to its module in transformers.
 var linearAttentionModules = map[string]string{
 	"attn_qkv": "linear_attn.in_proj_qkv", "attn_gate": "linear_attn.in_proj_z", "ssm_out": "linear_attn.out_proj",
 	"ssm_alpha": "linear_attn.in_proj_a", "ssm_beta": "linear_attn.in_proj_b",
@@ -62,7 +62,8 @@ func projectionOf(module string) string {
 	return ""
 }
 
-// WritePEFT is like Layout.WritePEFT for a model without linear attention.
+// WritePEFT writes the adapter_model.safetensors that Hugging Face's peft library loads, for a model without linear
+// attention. See Layout for interleavedHead, and Layout.WritePEFT for other models.
 func (a *Adapter) WritePEFT(w io.Writer, interleavedHead int) error {
 	return Layout{InterleavedHead: interleavedHead}.WritePEFT(w, a)
 }

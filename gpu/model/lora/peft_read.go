@@ -24,7 +24,8 @@ const mergeAdvice = "merge the adapter into its model with peft's merge_and_unlo
 var peftName = regexp.MustCompile(
 	`^base_model\.model\.(model\.(?:language_model\.)?layers\.(\d+)\.(.+))\.lora_([AB])\.weight$`)
 
-// ReadPEFT is like Layout.ReadPEFT for a model without linear attention.
+// ReadPEFT decodes the two files of an adapter that peft has saved, for a model without linear attention. See Layout
+// for interleavedHead, and Layout.ReadPEFT for other models.
 func ReadPEFT(weights, config io.Reader, interleavedHead int) (*Adapter, error) {
 	return Layout{InterleavedHead: interleavedHead}.ReadPEFT(weights, config)
 }
@@ -55,6 +56,8 @@ type factor struct {
 	values        []float32
 }
 
+// decodeFactors decodes each tensor of the safetensors file b as a LoRA matrix A or B. It refuses tensors that together
+// exceed the file's data, so that overlapping ones cannot multiply the memory used.
 func decodeFactors(b []byte, c peftConfig, l Layout) (all []factor, err error) {
 	header, err := safetensors.ReadHeader(bytes.NewReader(b), uint64(len(b)))
 	if err != nil {

@@ -24,13 +24,14 @@ func (c *Checkpoint) Update() error {
 	return abort.Catch(func() { c.variables = c.session.machine.CopyVariables(c.variables, c.session.savedVariables()) })
 }
 
-// State is like Session.State.
+// State passes the checkpoint's copy of each variable to f, until f fails.
 func (c *Checkpoint) State(f func(Tensor) error) error { return c.session.export(c.variables, f, nil) }
 
-// StateOnDevice is like Session.StateOnDevice.
+// StateOnDevice passes the checkpoint's copy of each variable to f, except that it does not download the float32 ones.
+// It passes those to onDevice without their data, and with the place and the size in bytes of their elements.
 func (c *Checkpoint) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kernel.Operand, uint64) error) error {
 	return c.session.export(c.variables, f, onDevice)
 }
 
-// Variables is like Session.Variables.
+// Variables lists where the checkpoint's copies of the variables are on the device.
 func (c *Checkpoint) Variables() []Variable { return locate(c.variables) }

@@ -26,7 +26,8 @@ func (m *Model) Estimate(inputs ...Tensor) (Estimate, error) {
 	return m.EstimateFor(Target{}, inputs...)
 }
 
-// EstimateFor is like Estimate for a session from NewSessionFor.
+// EstimateFor traces the first run of a session for the given target, and returns its memory and cost. As with
+// Estimate, nothing is computed.
 func (m *Model) EstimateFor(t Target, inputs ...Tensor) (Estimate, error) {
 	e, err := m.NewEstimator(t)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 // replace small buffers by larger ones.
 const ScriptRuns = 3
 
-// An Estimator is like Model.EstimateFor for the consecutive runs of one session. Their peak of device memory can
-// exceed that of each run alone, because variables stay, and buffers that were sized for one shape may not suit the
-// next.
+// An Estimator predicts the device memory and the cost of consecutive runs of one session, without computing them.
+// Their peak of memory can exceed that of each run alone, because variables stay, and buffers that were sized for one
+// shape may not suit the next.
 type Estimator struct {
 	device  countingDevice
 	session *Session
@@ -64,10 +64,10 @@ func (e *Estimator) Run(inputs ...Tensor) error {
 // Outputs returns the outputs of the last run with arbitrary elements, or nil if it could not be traced to its end.
 func (e *Estimator) Outputs() []Tensor { return e.outputs }
 
-// Trim is like Session.Trim.
+// Trim accounts for a call of Session.Trim, which frees the device memory of intermediate results.
 func (e *Estimator) Trim() { e.session.Trim() }
 
-// Variables is like Session.Variables.
+// Variables lists the variables that the estimated runs have used, sorted by name. They are on no real device.
 func (e *Estimator) Variables() []Variable { return e.session.Variables() }
 
 // Total describes all runs so far.

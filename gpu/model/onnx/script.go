@@ -60,7 +60,8 @@ func EncodeScript(steps []Step) Tensor {
 	return Tensor{ScriptInput, Int64, []int{len(data) / Int64.Size()}, data}
 }
 
-// DecodeScript returns the steps of a script whose data has the given length.
+// DecodeScript returns the steps that EncodeScript has packed into a tensor, which is the ScriptInput of a run. The
+// length is the number of elements of the run's other input, DataInput. A step that reads beyond it is an error.
 func DecodeScript(script Tensor, length int) (steps []Step, _ error) {
 	words, err := script.Int64s()
 	if err != nil {
@@ -79,6 +80,8 @@ func DecodeScript(script Tensor, length int) (steps []Step, _ error) {
 	return steps, nil
 }
 
+// decodeStep decodes the step at the start of words, and returns the words after it. The step's ranges must lie within
+// a vector of the given length. The text of an error continues the phrase "step N of the script".
 func decodeStep(words []int64, length int64) (s Step, rest []int64, _ error) {
 	if len(words) < contract.StepHeaderWords {
 		return s, nil, errors.New("is truncated")

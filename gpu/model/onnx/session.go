@@ -40,7 +40,7 @@ type Session struct {
 // NewSession optimises the model for a device. Weights are loaded by the first run that needs them.
 func (m *Model) NewSession(d Device) (*Session, error) { return m.NewSessionFor(Target{}, d) }
 
-// NewSessionFor is like NewSession, whose commands suit a CPU, for any target.
+// NewSessionFor returns a session on d whose commands suit the given target. Those of NewSession suit a CPU.
 func (m *Model) NewSessionFor(t Target, d Device) (*Session, error) {
 	return m.newSession(t.newMachine(d))
 }
@@ -101,8 +101,8 @@ func (s *Session) IsConsistent() bool { return !s.torn }
 // whose names start with a dot, which are scratch space such as accumulated gradients.
 func (s *Session) State(f func(Tensor) error) error { return s.export(s.savedVariables(), f, nil) }
 
-// StateOnDevice is like State, but does not download the float32 variables. It passes each of them to onDevice instead,
-// without its data, and with the place and the size in bytes of its elements.
+// StateOnDevice passes the same variables to f as State, except that it does not download the float32 ones. It passes
+// those to onDevice without their data, and with the place and the size in bytes of their elements.
 func (s *Session) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kernel.Operand, uint64) error) error {
 	return s.export(s.savedVariables(), f, onDevice)
 }

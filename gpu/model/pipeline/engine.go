@@ -153,6 +153,8 @@ func (e *Engine) run(r *request) {
 	ev.Work = e.takeWork()
 }
 
+// advance decodes and computes the task of r. An image takes several calls, each of which runs some of its steps, and
+// r.image stays set until it has finished or failed.
 func (e *Engine) advance(r *request) (result protocol.Result, tokens int, err error) {
 	if r.image == nil {
 		task, err := protocol.DecodeTask(r.task)

@@ -78,8 +78,8 @@ func (d *Decoder) addExperts(x, h tensor.Tensor, r Routing, w *arch.Layer, route
 	return x
 }
 
-// addGroupedExperts is like addExperts, but runs all experts in each matmul. The device sorts the tokens by expert, so
-// the commands are the same for any tokens.
+// addGroupedExperts adds to each row of x the weighted outputs of its experts for that row of h. Unlike addExperts, it
+// runs all experts in each matmul. The device sorts the tokens by expert, so the commands are the same for any tokens.
 func (d *Decoder) addGroupedExperts(x, h tensor.Tensor, r Routing, w *arch.Layer) tensor.Tensor {
 	b, n := &d.Buffers.routing, h.Rows*d.spec.ActiveExperts
 	groups, shares := d.Ops.GroupBy(b.groups.Shaped(2*n, 1).As(kernel.I32), b.shares.Shaped(n, 1), r.Experts, r.Weights)

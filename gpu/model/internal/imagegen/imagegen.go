@@ -84,6 +84,7 @@ func Open(d Description, open func(name string) (onnx.File, error)) (*Model, err
 	return m, nil
 }
 
+// readVector reads the named .npy file, and returns its elements as the given function extracts them.
 func readVector[T any](
 	open func(string) (onnx.File, error), name string, elements func(onnx.Tensor) ([]T, error),
 ) ([]T, error) {
@@ -98,6 +99,8 @@ func readVector[T any](
 	return elements(t)
 }
 
+// checkSchedule returns an error unless the script and the texts that s refers to exist, and its data stays within
+// maxValues.
 func (m *Model) checkSchedule(s *Schedule) error {
 	start, length := s.Script[0], s.Script[1]
 	if min(start, length) < 0 || length > len(m.scripts)-start {

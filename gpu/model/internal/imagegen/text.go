@@ -35,6 +35,8 @@ type Text struct {
 	PadsLeft bool  `json:"pads_left"`
 }
 
+// openTokenizers fills m.tokenizers with the tokenizer of each text, and checks the texts' lengths. Texts that name the
+// same file share one tokenizer.
 func (m *Model) openTokenizers(open func(string) (onnx.File, error)) error {
 	opened := map[string]*hftokenizer.Tokenizer{}
 	for _, text := range m.Texts {

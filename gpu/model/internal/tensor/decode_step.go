@@ -95,6 +95,9 @@ func (s *DecodeStep) Move(slots []Slot) (picos uint64) {
 	return picos
 }
 
+// move rewrites the recorded commands of one sequence in place, so that they decode the token at another slot. Commands
+// that store into the buffer window, the KV cache of sliding-window layers, follow Slot.WindowPage instead of
+// Slot.Page.
 func (s *sequenceCommands) move(to Slot, window kernel.Buffer) {
 	position, pageTable := uint32(to.Position), to.PageTable-s.slot.PageTable
 	for _, c := range s.rope {

@@ -11,7 +11,8 @@ func eachSequence(lengths []int, do func(first, n int)) {
 	}
 }
 
-// CausalConv is like Recorder.CausalConv for whole sequences of the given lengths. The filter is frozen.
+// CausalConv applies a depthwise causal convolution and SiLU to x, whose rows are whole sequences of the given lengths.
+// Each sequence starts from a state of zeros. The filter is frozen, so only x gets a gradient.
 func (t *Tape) CausalConv(x, filter Tensor, lengths []int) Tensor {
 	y, state := t.like(x), t.newValue(filter.Rows-1, x.Cols)
 	eachSequence(lengths, func(first, n int) {
@@ -40,8 +41,8 @@ func (t *Tape) CausalConv(x, filter Tensor, lengths []int) Tensor {
 	})
 }
 
-// DeltaRule is like Recorder.ActivateGates and Recorder.DeltaRule for whole sequences of the given lengths. The gates'
-// Bias and Rate are frozen.
+// DeltaRule activates the gates and runs the gated delta rule over qkv, whose rows are whole sequences of the given
+// lengths. It returns a new tensor with the shape of dst. The gates' Bias and Rate are frozen.
 //
 // The sequences run as one. The first token of each has a decay of zero, which erases the state of the one before.
 func (t *Tape) DeltaRule(dst, qkv Tensor, g DeltaGates, lengths []int) Tensor {

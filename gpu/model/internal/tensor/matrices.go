@@ -101,7 +101,8 @@ func (t *Tape) evaluate(e kernel.Expr, operands ...matrices) matrices {
 	return t.evaluateInto(t.newMatrices(count, rows, cols), e, operands...)
 }
 
-// evaluateInto is like evaluate, but writes to dst, which may be one of the operands.
+// evaluateInto writes e for up to three operands to dst, element by element, and returns dst. An operand is broadcast
+// along each axis on which it has length 1, and dst may be one of the operands.
 func (t *Tape) evaluateInto(dst matrices, e kernel.Expr, operands ...matrices) matrices {
 	c := t.ops.record(kernel.Expression, dst.tensor(), Tensor{}, Tensor{})
 	c.M, c.N, c.K, c.L = 1, uint32(dst.count), uint32(dst.rows), uint32(dst.cols)

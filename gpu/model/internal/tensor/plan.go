@@ -114,6 +114,8 @@ func (p *plan) placeInOrder(regions []region) {
 	}
 }
 
+// take returns a block of the given size from the first free block that is large enough. If there is none, it adds a
+// region.
 func (p *plan) take(words uint64) block {
 	i := slices.IndexFunc(p.free, func(b block) bool { return b.end-b.start >= words })
 	if i < 0 {
@@ -131,6 +133,7 @@ func (p *plan) take(words uint64) block {
 	return b
 }
 
+// release returns b to the free blocks, and merges it with its free neighbours.
 func (p *plan) release(b block) {
 	i, _ := slices.BinarySearchFunc(p.free, b, func(x, y block) int {
 		return cmp.Or(cmp.Compare(x.region, y.region), cmp.Compare(x.start, y.start))

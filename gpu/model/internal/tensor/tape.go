@@ -136,8 +136,8 @@ func (t *Tape) cheap(y Tensor) Tensor {
 	return y
 }
 
-// Recompute records some operations, such as a layer, and keeps only their result for the backward pass. That pass
-// repeats those of them whose results it needs. This is also known as activation checkpointing.
+// Recompute implements activation checkpointing. It records some operations, such as a layer, and keeps only their
+// result for the backward pass. The backward pass then repeats the operations whose results it needs.
 func (t *Tape) Recompute(record func() Tensor) Tensor {
 	first := len(t.values)
 	y := record()

@@ -193,6 +193,7 @@ func (j *Job) list(paths []string) error {
 	return nil
 }
 
+// openTable makes the job read its samples from TableFile and RowsFile instead of separate .npy files.
 func (j *Job) openTable() error {
 	if len(j.inputs) > 0 {
 		return fmt.Errorf("input %q cannot be combined with %s, which holds all inputs", j.inputs[0].name, TableFile)
@@ -241,7 +242,8 @@ func (j *Job) ReadAt(position int) (tensors []onnx.Tensor, err error) {
 	return tensors, err
 }
 
-// StatAt is like Stat for the sample at a position below Count.
+// StatAt returns the names, types and shapes of the inputs of the sample at a position below Count, as tensors without
+// data. ReadAt also returns the data.
 func (j *Job) StatAt(position int) (tensors []onnx.Tensor, err error) {
 	if j.table == nil {
 		return j.Stat(j.Samples[position])
@@ -261,8 +263,8 @@ func (j *Job) Shard(index, count int) (samples []string) {
 // Read returns the inputs of one of Samples.
 func (j *Job) Read(sample string) ([]onnx.Tensor, error) { return j.read(sample, onnx.ReadNPY) }
 
-// Stat is like Read, but returns the tensors without their data. If some files are invalid, it returns the other
-// tensors together with the error.
+// Stat returns the names, types and shapes of the inputs of one of Samples, as tensors without data. If some files are
+// invalid, it returns the other tensors together with the error.
 func (j *Job) Stat(sample string) ([]onnx.Tensor, error) { return j.read(sample, onnx.StatNPY) }
 
 func (j *Job) read(sample string, decode func(*io.SectionReader) (onnx.Tensor, error)) ([]onnx.Tensor, error) {

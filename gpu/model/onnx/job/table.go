@@ -34,6 +34,7 @@ type table struct {
 	rows             *io.SectionReader
 }
 
+// openTable checks the header of a sample table, and aborts if it is invalid. The samples are read on demand.
 func openTable(samples, rows *io.SectionReader, inputs []onnx.Info) *table {
 	t := &table{inputs: inputs, offsets: window{file: samples}, records: window{file: samples}, rows: rows}
 	header := contract.DecodeTableHeader(t.offsets.read(0, headerBytes))
@@ -48,7 +49,8 @@ func openTable(samples, rows *io.SectionReader, inputs []onnx.Info) *table {
 	return t
 }
 
-// sample returns one tensor for each input of the model. An input that the sample omits is an empty vector.
+// sample returns one tensor for each input of the model, whose data is left out unless withData is set. An input that
+// the sample omits is an empty vector.
 func (t *table) sample(index int, withData bool) []onnx.Tensor {
 	bounds := fields(t.offsets.read(headerBytes+offsetBytes*uint64(index), 2*offsetBytes))
 	start := contract.DecodeOffset(bounds.next(offsetBytes)).Position

@@ -29,6 +29,8 @@ func (s *Service) MessageIn(f onnx.File) Message {
 	return fileMessage{f.SectionReader, f.Path, 0, s.workspace.Device()}
 }
 
+// CopyToDevice copies size bytes of the message, starting at from, to an offset in the buffer b. A large range goes
+// straight from the file to the device if the device supports that.
 func (m fileMessage) CopyToDevice(b kernel.Buffer, offset uint64, from, size int64) error {
 	copyPart, partBytes := m.stage, int64(stagingBytes)
 	if _, ok := m.device.(machine.InputDevice); ok && size >= stagingBytes {

@@ -91,6 +91,8 @@ func parse(line []byte) (e Example, err error) {
 	return e, err
 }
 
+// parseFields returns the example in one line of a dataset: a preference pair, a conversation, or a prompt with its
+// completion. The fields are those of the line's JSON object, and nullPrompt says that its "prompt" was null.
 func parseFields(line []byte, fields map[string]json.RawMessage, nullPrompt bool) (e Example, err error) {
 	e.unusedPreference = fields["chosen"] != nil && fields["rejected"] != nil
 	if isPreference(fields) {

@@ -58,6 +58,8 @@ func parsePreference(fields map[string]json.RawMessage) (*preference, error) {
 	return &p, nil
 }
 
+// parsePreferredMessages returns the chosen and the rejected conversation of a preference pair in chat form, each with
+// the prompt's messages in front.
 func parsePreferredMessages(fields map[string]json.RawMessage) (*preference, error) {
 	prompt, err := asMessages(fields, "prompt", "user")
 	if err != nil {
@@ -127,7 +129,8 @@ func (e *Encoder) pairSamples(p *preference) (pair []sample, err error) {
 	return pair, nil
 }
 
-// PairBatch is like Batch for sequences that form pairs, which stay together. The size counts pairs.
+// PairBatch returns the minibatch for a step, for sequences that form consecutive pairs. The size counts pairs, and the
+// two sequences of a pair stay together. Each epoch uses a new permutation of the pairs, derived from seed.
 func PairBatch(all []transformer.Sequence, size, step int, seed uint64) (batch []transformer.Sequence) {
 	for _, i := range batchIndexes(len(all)/2, size, step, seed) {
 		batch = append(batch, all[2*i], all[2*i+1])

@@ -40,6 +40,7 @@ type inputDigests struct {
 
 func digest(h hash.Hash) string { return fmt.Sprintf("%.16x", h.Sum(nil)) }
 
+// addModel sets the digests that identify the base model, Layout and Norm.
 func (d *inputDigests) addModel(model *gguf.File, parameters []weights.Tensor) error {
 	layout, norm := sha256.New(), sha256.New()
 	for _, t := range parameters {

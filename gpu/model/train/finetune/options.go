@@ -17,7 +17,8 @@ import (
 // change whenever Options or Load changes what it accepts or allocates.
 const Signature = "finetune, reader 4 of models and datasets"
 
-// defaultBeta is that of TRL's DPOTrainer.
+// defaultBeta is the default strength with which DPO keeps a model close to its reference. TRL's DPOTrainer has the
+// same.
 const defaultBeta = 0.1
 
 // These defaults replace the usual ones when training on preferences. DPO's loss sums over a reply's tokens, so it
@@ -125,6 +126,7 @@ func (o *Options) usePreferenceDefaults() {
 	}
 }
 
+// check returns an error that names the flag of an option whose value is out of range.
 func (o Options) check() (err error) {
 	switch {
 	case o.Steps < 0 || o.Batch < 1 || o.Batch > 1<<16 || o.Length < 2 || o.Length > 1<<16:

@@ -52,9 +52,10 @@ func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	return b.adapt(&Network{length: length, batch: batch, lora: lora})
 }
 
-// AdaptToPreferences is like Adapt for direct preference optimization (DPO), with the base model as the reference. A
-// batch has up to so many pairs, each as the sequence with the chosen reply followed by that with the rejected one. Its
-// loss is the mean over the pairs. A larger beta keeps the model closer to the reference.
+// AdaptToPreferences returns a network that trains a LoRA adapter by direct preference optimization (DPO), with the
+// frozen base model as the reference. A batch has up to the given number of pairs, each as the sequence with the chosen
+// reply followed by the one with the rejected reply. Its loss is the mean over the pairs. A larger beta keeps the model
+// closer to the reference. See Adapt for what the adapter covers.
 func AdaptToPreferences(b Base, length, pairs int, lora LoRAConfig, beta float64) (*Network, error) {
 	if !(beta > 0) {
 		return nil, fmt.Errorf("DPO's beta is %v, want a positive number", beta)

@@ -126,6 +126,7 @@ type indexLists struct {
 	data   []byte
 }
 
+// add appends a list to the upload, and returns the int32 column that will hold it on the device.
 func (l *indexLists) add(list []int32) tensor.Tensor {
 	column := tensor.New(l.buffer, len(list), 1).As(kernel.I32)
 	column.Offset = uint64(len(l.data))
@@ -135,7 +136,8 @@ func (l *indexLists) add(list []int32) tensor.Tensor {
 	return column
 }
 
-// addFloats is like add for the results of floatBits.
+// addFloats appends a list of results of floatBits to the upload, and returns the float32 column that will hold it on
+// the device.
 func (l *indexLists) addFloats(list []int32) tensor.Tensor { return l.add(list).As(kernel.F32) }
 
 func floatBits(v float64) int32 { return int32(math.Float32bits(float32(v))) }
@@ -163,6 +165,8 @@ func (l *indexLists) addPass(number int, buckets [][]Sequence) pass {
 	return p
 }
 
+// addBucket returns the bucket for sequences whose tokens are consecutive rows from firstRow on, and appends its index
+// lists to the upload. The first sequence must be the longest.
 func (l *indexLists) addBucket(sequences []Sequence, firstRow int) tensor.Bucket {
 	b := tensor.Bucket{Sequences: len(sequences), Length: len(sequences[0].Tokens), FirstRow: firstRow}
 	slotRows := slices.Repeat([]int32{int32(firstRow)}, b.Slots())

@@ -188,7 +188,7 @@ func (n *Network) optimizerStep(passes, count int, r weights.AdamW) (float64, er
 	return n.loss(passes, count)
 }
 
-// Loss is like Learn without the step.
+// Loss returns the mean loss of a batch, in the same units as Learn, and leaves the weights unchanged.
 func (n *Network) Loss(batch []Sequence) (float64, error) {
 	passes, count, err := n.load(batch)
 	if err == nil {
