@@ -55,6 +55,8 @@ func lists(cases []*selftest.Case) (all []Case) {
 	return all
 }
 
+// compareDevices runs a case on d and on the reference device. The error wraps ErrWrong if the results differ by more
+// than the tolerance.
 func compareDevices(c *selftest.Case, d, reference Device, tolerance float64) error {
 	want, err := c.Run(reference)
 	if err != nil {

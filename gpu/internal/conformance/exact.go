@@ -45,6 +45,7 @@ func weightCommands() (all []kernel.Command) {
 	return all
 }
 
+// tiledCommands returns commands of the given GEMM and attention kernels whose sizes cross the edges of their tiles.
 func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
 	for flags := range uint16(4) {
 		all = append(all, kernel.Command{Op: gemm, Flags: flags, M: 131, N: 130, K: 35 + 360*uint32(flags&1)})

@@ -10,6 +10,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// expertCases returns the cases for the kernels of a mixture of experts: GroupBy, and the products in which each row
+// selects its matrix.
 func expertCases() (all []testCase) {
 	for _, s := range [][2]int{{1, 1}, {1, 8}, {70, 6}} {
 		all = append(all, groupBy(s[0], s[1]))
@@ -82,6 +84,8 @@ func expertProduct(t kernel.DType, flags uint16, n, k int, matrices []int) testC
 	return tr
 }
 
+// groupBy returns a case for the GroupBy kernel with m rows of n keys. It expects a stable sort by key, with the exact
+// bits of each value.
 func groupBy(m, n int) testCase {
 	keys, order, values := make([]int, m*n), make([]int, m*n), words(special(91, m*n))
 	for i, v := range numbers(92, m*n) {

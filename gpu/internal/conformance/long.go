@@ -19,6 +19,7 @@ func Long() (all []Case) {
 // longRow is the length of a row that needs several slices.
 const longRow = 20_011
 
+// longCommands returns commands with long loops or wide grids, which a backend may have to split into several launches.
 func longCommands() []kernel.Command {
 	const one = 1 | 1<<16
 	half, present := math.Float32bits(0.5), selftest.Present

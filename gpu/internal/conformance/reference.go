@@ -64,7 +64,7 @@ type testCase struct {
 	// expected contents of any operands that must match exactly.
 	want []approx
 	bits [4][]uint32
-	// testCase.state is like want for a kernel that updates C.
+	// testCase.state holds the expected values of C, compared with a tolerance, for a kernel that updates C.
 	state []approx
 }
 
@@ -78,6 +78,8 @@ const (
 	tolerance = 0x1p-18
 )
 
+// run runs the case's command on d, and checks the final contents of every operand, including that the inputs are
+// unchanged.
 func (tr testCase) run(d Device) error {
 	size := map[kernel.Buffer]uint64{}
 	ops := [4]*kernel.Operand{&tr.c.Dst, &tr.c.A, &tr.c.B, &tr.c.C}
@@ -153,6 +155,8 @@ func fetch(d Device, b kernel.Buffer, n int) ([]uint32, error) {
 	return all[guard : guard+n], nil
 }
 
+// compare returns an error for the first float32 in got that is not within the tolerance of its expected value. An
+// infinity must match exactly, and a NaN must have the canonical bits.
 func compare(got []uint32, want []approx) error {
 	for i, w := range want {
 		g := float64(math.Float32frombits(got[i]))

@@ -168,6 +168,7 @@ func paged(tr testCase) testCase {
 	return tr
 }
 
+// rotaryCases returns cases for the Rotary kernel, which applies RoPE from tables of cosines and sines.
 func rotaryCases() (all []testCase) {
 	for _, s := range [][4]uint32{{1, 1, 1, 2}, {2, 3, 5, 134}} {
 		positions, heads, width := int(s[1]), int(s[2]), int(s[3])

@@ -108,6 +108,8 @@ func (c *cache) held(e extent, distance float64) (bytes float64) {
 	return min(bytes, e.bytes)
 }
 
+// add records e as the most recently used extent. It replaces the extents that it mostly overlaps, and is dirty if one
+// of them was. Extents that are too old to be in the cache any more are forgotten.
 func (c *cache) add(e extent) {
 	distance := e.bytes
 	c.extents = slices.DeleteFunc(c.extents, func(old extent) bool {

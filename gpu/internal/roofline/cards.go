@@ -29,7 +29,7 @@ const (
 	// l2BytesPerCycle is the bandwidth of the L2 cache for each SM.
 	l2BytesPerCycle = 16
 
-	// These latencies are in cycles. The first is that of shared memory, the L1 cache and the special function units.
+	// These latencies are in cycles. nearLatency covers shared memory, the L1 cache and the special function units.
 	nearLatency   = 30
 	l2Latency     = 250
 	memoryLatency = 600

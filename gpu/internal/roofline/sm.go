@@ -27,6 +27,8 @@ type group struct {
 	resident  float64 // work-groups that fit on an SM
 }
 
+// group estimates the times of the program's mean work-group on an SM, and how many such groups the SM's registers and
+// shared memory hold at once.
 func (p *program) group(sm smLimits, counted *profile) group {
 	const registers, threads, registerUnit = 64 << 10, 256, 8
 	ofThread := (p.Registers + registerUnit - 1) / registerUnit * registerUnit

@@ -81,7 +81,7 @@ func (p *Plan) attentionTiled() {
 }
 
 // quantizeAttention fuses the quantization of the current matmul's input into the attention launches before it, which
-// saves a launch. That is possible if the open batch runs attention_tiled, and the outputs of its members, one after
+// saves a launch. Fusing is possible if the open batch runs attention_tiled, and the outputs of its members, one after
 // the other, are exactly the operand A. The quantized rows take size bytes of scratch memory. If quantizeAttention
 // returns false, the plan is unchanged and the caller must quantize A.
 func (p *Plan) quantizeAttention(size uint64) bool {

@@ -167,7 +167,7 @@ func writesQuads(c *kernel.Command) bool {
 	return (c.N|c.Params[kernel.GemmLeadDst]|c.Params[kernel.GemmBatchDst])%4 == 0 && aligned(&c.Dst)
 }
 
-// readsQuads is like writesQuads for the stored rows of A and B.
+// readsQuads reports whether the stored rows of a GEMM's operands A and B consist of aligned runs of four elements.
 func readsQuads(c *kernel.Command) bool {
 	rowOfA, rowOfB := c.K, c.N
 	if c.Flags&kernel.TransA != 0 {
@@ -212,7 +212,8 @@ func groupedCandidate(c *kernel.Command) string {
 	return mmaBatch[c.B.Type]
 }
 
-// attentionCandidates is like gemmCandidates for attention.
+// attentionCandidates returns the fast kernels that could run an attention command, in order of preference. Unused
+// positions are empty. If eager is set, it includes those for which the command is too small to gain.
 func attentionCandidates(c *kernel.Command, eager bool) (names [4]string) {
 	if c.K%16 != 0 || c.K > maxTiledHead || !aligned(&c.A) || !aligned(&c.B) ||
 		c.BaseOp() == kernel.Attention && !aligned(&c.C) {

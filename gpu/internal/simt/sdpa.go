@@ -66,6 +66,8 @@ func sdpaGradients(c *kernel.Command, first, tiles uint64) uint64 {
 	return 2 * ((first+tiles-1)/shared - first/shared + 1)
 }
 
+// sdpaPart plans the three launches that compute a range of tiles without a fast kernel: the scores, their softmax, and
+// the weighted sums.
 func (p *Plan) sdpaPart(first, tiles uint64) {
 	const lanes = 16
 	c := &p.c

@@ -58,6 +58,8 @@ func weightTrials(t kernel.DType) []trial {
 	}
 }
 
+// trainingTrials returns the trials of the fast kernels for training's shapes: thin GEMMs, attention over many queries,
+// and attention's backward pass.
 func trainingTrials() []trial {
 	thin := trial{name: gemmThin, timed: kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: 2048, N: 16, K: 4096}}
 	for flags := range uint16(4) {
@@ -71,6 +73,7 @@ func trainingTrials() []trial {
 		timed: selftest.Attention(kernel.AttentionBack, 512, 8, 2, 128, 512)}}
 }
 
+// integerTrials returns the trials of the fast kernels that multiply int8 matrices on tensor cores.
 func integerTrials() []trial {
 	one := func(name string, c kernel.Command) trial {
 		check, timed := c, c
@@ -84,6 +87,8 @@ func integerTrials() []trial {
 	}
 }
 
+// gemmTrial returns the trial of a fast GEMM kernel. It checks batches with transposed and strided operands, a bias and
+// ReLU, and times a large square product.
 func gemmTrial(name string, op kernel.Op, tolerance float64) trial {
 	const ld, stride = 420, 420 * 420
 	t := trial{name: name, tolerance: tolerance, timed: kernel.Command{Op: op, M: 1536, N: 1536, K: 1536}}
@@ -106,7 +111,8 @@ func attentionTrial(name string, op kernel.Op, dim, tokens uint32, tolerance flo
 		timed: selftest.Attention(op, tokens, 32, 8, dim, 1024)}
 }
 
-// linearTrial is like gemmTrial for a kernel that has no activation, and may need rows of whole quads.
+// linearTrial returns the trial of an exact GEMM kernel that has no activation, and may need rows whose length is a
+// multiple of four. The checked commands have sums of length k.
 func linearTrial(name string, k uint32, timed kernel.Command) trial {
 	t := gemmTrial(name, kernel.Gemm, 0)
 	t.timed = timed

@@ -61,6 +61,8 @@ func (s *Suite) Run(d *gpu.Device) error {
 	return nil
 }
 
+// runTogether runs all tasks at once on d, while other sessions are closed in the middle of decoding. Every task must
+// still give the CPU's result.
 func (s *Suite) runTogether(d *gpu.Device) error {
 	var running sync.WaitGroup
 	errs := make([]error, len(s.tasks)+1)

@@ -68,7 +68,7 @@ func (w *Workload) matmul(op kernel.Op, flags uint16, dst, x matrix, b kernel.Op
 	})
 }
 
-// byRows adds a command whose only sizes are those of its first input.
+// byRows adds a command that has a row for each token, as wide as its first input, and needs no other sizes.
 func (w *Workload) byRows(op kernel.Op, dst matrix, inputs ...matrix) {
 	var in [3]matrix
 	copy(in[:], inputs)
@@ -202,6 +202,8 @@ func (w *Workload) loss(x matrix) {
 	}
 }
 
+// optimize adds the commands of an optimizer step for the given number of parameters: the sum of the squared gradients,
+// and an AdamW update.
 func (w *Workload) optimize(parameters uint32) {
 	grads := w.random(parameters)
 	norm := kernel.Command{Op: kernel.Reduce, M: 1, N: parameters, K: 1, Dst: w.random(1), A: grads}

@@ -6,6 +6,8 @@ import (
 	"idlemesh/gpu/internal/custom/ir"
 )
 
+// convert emits the PTX cvt instruction for a conversion between types. A result that is a float rounds to nearest, and
+// a float that becomes an integer is truncated.
 func (w *ptxWriter) convert(in *ir.Instr) {
 	to, from := w.program.TypeOf(in.Dst), w.program.TypeOf(in.A)
 	kind, rounding := "s", ""

@@ -137,7 +137,7 @@ func (b *Builder) Apply(op Op, x, y Reg) Reg {
 	return b.Compute(b.TypeOf(x), Instr{Op: op, A: x, B: y})
 }
 
-// With is like Apply with a constant as the second operand.
+// With returns the result of op on x and a constant, which has the given bits and the type of x.
 func (b *Builder) With(op Op, x Reg, bits uint64) Reg {
 	return b.Apply(op, x, b.Const(b.TypeOf(x), bits))
 }

@@ -76,6 +76,8 @@ func Evaluate(op Op, to, from Type, a, b uint64) uint64 {
 	return to.Wrap(evaluateInteger(op, to, a, b))
 }
 
+// convert returns the bits of the value a after a conversion between types. Integers count as signed, and a float that
+// becomes an integer is truncated.
 func convert(to, from Type, a uint64) uint64 {
 	switch {
 	case from.IsFloat() && to.IsFloat():
@@ -90,7 +92,8 @@ func convert(to, from Type, a uint64) uint64 {
 	return to.Wrap(uint64(from.Signed(a)))
 }
 
-// evaluateFloat computes in float64. That has more than twice the precision of float32, so rounding again is exact.
+// evaluateFloat returns the bits of the result of a float operation. It computes in float64, which has more than twice
+// the precision of float32, so rounding twice gives the same float32 as rounding once.
 func evaluateFloat(op Op, t Type, a, b uint64) uint64 {
 	x, y := t.Float(a), t.Float(b)
 	switch op {
@@ -161,6 +164,8 @@ func evaluateInteger(op Op, t Type, a, b uint64) uint64 {
 	return divide(op, t, a, b)
 }
 
+// divide returns the quotient or the remainder of two integers, signed or unsigned as op says. It returns zero for a
+// divisor of zero.
 func divide(op Op, t Type, a, b uint64) uint64 {
 	switch {
 	case b == 0: // Constant folding reaches this in dead code, after the check that faults.

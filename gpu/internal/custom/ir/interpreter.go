@@ -6,7 +6,7 @@ import "encoding/binary"
 type Batch struct {
 	First, Items uint32
 	Uniforms     []uint64
-	Rows         []byte // the rows of these items, starting with that of First
+	Rows         []byte // receives the results: Uniforms[RowSize] bytes for each item, from item First on
 	Inputs       []byte
 	Cells        []int64 // No other batch may use these at the same time.
 	Report       *Report

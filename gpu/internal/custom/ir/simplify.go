@@ -44,7 +44,8 @@ func (b *Builder) simplifySelect(in *Instr) Reg {
 	return 0
 }
 
-// simplifyWithConstant is like simplify for an integer operation whose second operand is the constant c.
+// simplifyWithConstant applies algebraic identities to an integer operation whose second operand is the constant c. It
+// returns a register that holds the result, or zero if no identity applies.
 func (b *Builder) simplifyWithConstant(t Type, in *Instr, c uint64) Reg {
 	x, operand := in.A, b.Definition(in.A)
 	inner, hasInner := b.ConstValue(operand.B)

@@ -16,7 +16,8 @@ type interval struct {
 	partners   []ir.Reg // The code is shorter if the variable shares a register with one of these.
 }
 
-// priority is like LLVM's spill weight: a variable that is used often in a short stretch gets a register first.
+// priority returns how much a variable deserves a register, as LLVM's spill weight does. It is highest for one that is
+// used often in a short stretch of code.
 func (v *interval) priority() float64 {
 	const shortStretch = 50
 	return v.uses / float64(v.end-v.start+shortStretch)

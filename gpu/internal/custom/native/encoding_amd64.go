@@ -146,6 +146,7 @@ func extensionBits(reg register, rm operand) byte {
 	return byte(reg>>3<<2 | rm.index>>3<<1 | rm.base>>3)
 }
 
+// operands encodes an instruction's ModRM byte, and for an operand in memory also the SIB byte and the displacement.
 func (a *assembler) operands(reg register, rm operand) {
 	const direct, shortDisplacement, longDisplacement, hasSIB = 0xc0, 0x40, 0x80, 4
 	field, sib := byte(reg&7<<3), rm.scale<<6|byte(rm.index&7<<3|rm.base&7)
@@ -160,7 +161,8 @@ func (a *assembler) operands(reg register, rm operand) {
 	}
 }
 
-// opImm is like op for one of the opcodes from opAdd to opCompare, with a constant as its second operand.
+// opImm encodes one of the instructions from opAdd to opCompare with a constant as its second operand. The constant
+// takes one byte if it fits.
 func (a *assembler) opImm(opcode int, wide bool, rm operand, value int32) {
 	if value == int32(int8(value)) {
 		a.op(opWithImm8, wide, register(opcode>>3), rm)

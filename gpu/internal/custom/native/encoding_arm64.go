@@ -131,6 +131,8 @@ func (a *assembler) transfer(kind opcode, r, base register, offset uint32) {
 	a.op(opStoreAtIndex|kind, r, base, farReg)
 }
 
+// jump emits a branch to a label, whose distance finish fills in. In a large program a conditional branch may not reach
+// the label, so it becomes the opposite branch over an unconditional one.
 func (a *assembler) jump(cc conditionCode, label int) {
 	const overNext = 2 << 5
 	if cc != unconditional && !a.isLarge {
@@ -144,6 +146,7 @@ func (a *assembler) jump(cc conditionCode, label int) {
 	a.jumps = append(a.jumps, jump{len(a.code), label})
 }
 
+// finish fills in the distance of every branch, now that all labels are placed, and returns the machine code.
 func (a *assembler) finish() []byte {
 	for _, j := range a.jumps {
 		at := a.code[j.end-4:]

@@ -251,6 +251,7 @@ func (g *generator) address(in *ir.Instr) operand {
 	return at
 }
 
+// loadWindow emits an ir.Load, which reads from one of the item's ranges of memory into dst.
 func (g *generator) loadWindow(in *ir.Instr, dst register) {
 	at := g.address(in)
 	switch {

@@ -104,6 +104,7 @@ func (g *generator) target(r ir.Reg) register {
 	return spareA
 }
 
+// write emits the move of a machine register to where the variable r lives: its own register, or its slot in the frame.
 func (g *generator) write(r ir.Reg, from register) {
 	t := g.program.TypeOf(r)
 	switch to, hasRegister := g.registers[r]; {

@@ -55,6 +55,7 @@ func (g *generator) arithmetic(opcode int, first register, second ir.Reg) {
 	}
 }
 
+// shift emits a shift or a rotation into dst. A count that is not constant overwrites rcx, where x86 expects it.
 func (g *generator) shift(in *ir.Instr, dst register) {
 	kind := [...]register{ir.Rotl: 0, ir.Rotr: 1, ir.Shl: 4, ir.ShrU: 5, ir.Shr: 7}[in.Op]
 	count, isConst := g.immediate(in.B)

@@ -26,7 +26,8 @@ type splat struct {
 	isWide bool
 }
 
-// generateLockstep is like generate for groups of Lanes items. It returns nil if that would be wrong or slower.
+// generateLockstep returns a function that runs Lanes items at once in vector registers, and the initial contents of
+// its frame. It returns nil if that would be wrong, or slower than the code from generate.
 func generateLockstep(p *ir.Program) (code, frame []byte) {
 	if isVarying := p.Varying(); allowsLockstep(p, isVarying) && gainsFromLockstep(p, isVarying) {
 		return translateLockstep(p, isVarying)
@@ -71,6 +72,9 @@ func touchesLanes(in *ir.Instr, isVarying []bool) bool {
 	})
 }
 
+// allowsLockstep reports whether p can run with one item in each vector lane. It cannot if it accumulates, or if the
+// fuel left at the end or a stack address may differ between items. The lanes' stacks are interleaved, so each access
+// to them must also be to one word, or clear two.
 func allowsLockstep(p *ir.Program, isVarying []bool) bool {
 	return !slices.ContainsFunc(p.Code, func(in ir.Instr) bool {
 		switch in.Op {

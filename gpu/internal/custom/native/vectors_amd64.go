@@ -69,7 +69,8 @@ func hasVectorForm(p *ir.Program, in *ir.Instr, isVarying []bool) bool {
 	return true
 }
 
-// computeVector is like compute for all lanes.
+// computeVector emits an instruction that has a result, for all lanes at once. It returns the vector register that
+// holds the result, which is usually dst.
 func (g *lockstepGenerator) computeVector(in *ir.Instr, dst register) register {
 	switch t := g.program.TypeOf(in.Dst); {
 	case in.Op == ir.Move, in.Op == ir.Bitcast:

@@ -56,7 +56,8 @@ type entry struct {
 
 func isCustom(c kernel.Command) bool { return c.Op == kernel.Custom }
 
-// Run is like Enqueue for any commands. It waits for each Custom, because it must read that command's kernel first.
+// Run queues any commands, and returns the function that waits for them. If one of them is a Custom, Run itself waits
+// for them all, because it can read a Custom's kernel only once the earlier commands have finished.
 func (r *Runner) Run(cmds []kernel.Command) (Wait, error) {
 	if !slices.ContainsFunc(cmds, isCustom) {
 		return r.Enqueue(cmds)

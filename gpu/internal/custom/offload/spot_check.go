@@ -80,6 +80,9 @@ type pagedInputs struct {
 	isIncomplete bool // The item has needed too many pages, and has got zeros for some.
 }
 
+// fetch returns the inputs from an offset to just beyond the end of its page, which it reads from the device on first
+// use. It records a failed read in in.err. Once it holds maxPages, it returns zeros for any other page, and sets
+// in.isIncomplete.
 func (in *pagedInputs) fetch(offset uint32) []byte {
 	const overlap = 8 // An access may reach into the next page.
 	start := uint64(offset) &^ (pageSize - 1)

@@ -48,7 +48,7 @@ type generator struct {
 // Generate returns a random kernel that stays within its windows and its fuel, so any Wasm runtime has its results.
 func Generate(seed uint64) Case { return generate(seed, false) }
 
-// GenerateWild is like Generate, but the kernel's items also run into every kind of fault.
+// GenerateWild returns a random kernel whose items, unlike those from Generate, also run into every kind of fault.
 func GenerateWild(seed uint64) Case { return generate(seed, true) }
 
 // IsRegular reports whether the kernels of a seed are made so that their items can run in lockstep.

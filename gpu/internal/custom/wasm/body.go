@@ -71,6 +71,7 @@ type instruction struct {
 
 func isNumberType(t ir.Type) bool { return t >= ir.F64 && t <= ir.I32 }
 
+// checkTypes refuses the kernel if a list of types is longer than maxLocals, or has a type that is not a number.
 func checkTypes(offset int, lists ...[]ir.Type) {
 	for _, list := range lists {
 		if len(list) > maxLocals {

@@ -127,6 +127,8 @@ func (c *compiler) peek(types []ir.Type) []ir.Reg {
 	return values
 }
 
+// openIf begins the block of the if instruction at pc, and saves the locals and the operands for its else branch. It
+// emits the jump to that branch, unless the if is short enough to run both branches and select their results.
 func (c *compiler) openIf(pc int) {
 	code, condition := c.call.body.code[pc:], c.NonZero(c.pop(ir.I32))
 	b := c.open(&code[0])

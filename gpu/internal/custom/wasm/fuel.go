@@ -2,7 +2,7 @@ package wasm
 
 import "idlemesh/gpu/internal/custom/ir"
 
-// These amounts of fuel are those of the table in docs/reference/kernel-format.md.
+// These constants give the fuel that instructions use. They must match the table in docs/reference/kernel-format.md.
 const (
 	accessFuel        = 4
 	accumulateFuel    = 32

@@ -189,6 +189,8 @@ func (c *compiler) transfer(w ir.Window, a access, position ir.Reg, offset uint3
 	return in.Dst
 }
 
+// transferParts emits a load or a store that is not aligned to its size as several smaller ones, each as wide as the
+// alignment. It returns the value of a load.
 func (c *compiler) transferParts(w ir.Window, a access, position ir.Reg, offset uint32) ir.Reg {
 	part := access{t: a.t.Integer(), size: a.alignment, alignment: a.alignment}
 	loaded := c.Const(part.t, 0)

@@ -160,6 +160,8 @@ func (m *module) readFunctions(r *reader) {
 	}
 }
 
+// readGlobals reads the section of globals. Only the first matters: it is the stack pointer, whose initial value gives
+// the size of the stack.
 func (m *module) readGlobals(r *reader) {
 	if r.u32() == 0 {
 		return

@@ -195,6 +195,8 @@ func (c *compiler) truncate(v conversion, x ir.Reg, saturates bool) ir.Reg {
 	return c.Choose(ir.Cond{Test: ir.Less, X: x, Y: float(low)}, c.Const(v.to, least), result)
 }
 
+// truncateInRange converts the float x to an integer type that is known to hold its truncated value. The IR converts
+// only to signed integers, so an unsigned result goes through int64.
 func (c *compiler) truncateInRange(v conversion, x ir.Reg) ir.Reg {
 	switch {
 	case !v.isUnsigned:

@@ -10,7 +10,7 @@ import (
 const maxShortIf = 24
 
 // isShortIf reports whether the if at the start of code is short enough for if-conversion. Both branches of a short if
-// run and use fuel, and the condition then selects their results. That is faster than jumping, above all on a GPU.
+// run and use fuel, and the condition then selects their results. Selecting is faster than jumping, above all on a GPU.
 func isShortIf(code []instruction) bool {
 	depth := 0
 	for _, in := range code[:min(len(code), maxShortIf+2)] {

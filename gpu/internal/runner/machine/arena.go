@@ -48,6 +48,8 @@ func (a *arena) bestFit(size uint64) int {
 	return best
 }
 
+// alloc returns a block of at least size bytes. If no hole is large enough, it allocates another chunk on the device,
+// and aborts if that fails.
 func (a *arena) alloc(size uint64) block {
 	size = aligned(size)
 	best := a.bestFit(size)

@@ -112,6 +112,8 @@ func (s *Store) bind(program int, inputs, replaced []*Resident) (targets []int) 
 	return signature[len(signature)-len(replaced):]
 }
 
+// accepts reports whether the plan can be replayed for a call. The signatures must be equal, and so must the elements
+// of the inputs in b.keys.
 func (b *binding) accepts(signature []int, inputs []*Resident) bool {
 	if b.signature[0] != signature[0] || len(b.signature) != len(signature) || b.signature[1] != len(inputs) {
 		return false

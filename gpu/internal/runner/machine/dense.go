@@ -67,8 +67,8 @@ func (m *Machine) Reclaim(v *Value, n int) bool {
 	return true
 }
 
-// Queue is like Emit for a command that has its addresses already, and whose cost the caller knows. Only the device
-// checks it.
+// Queue queues a command that has its addresses already, and whose cost the caller knows. Unlike with Emit, only the
+// device checks the command.
 func (m *Machine) Queue(c *kernel.Command, cost kernel.Cost) {
 	m.makeRoom(1, cost)
 	m.pending = append(m.pending, *c)

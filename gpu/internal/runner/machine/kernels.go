@@ -31,7 +31,8 @@ func (m *Machine) bind(c *kernel.Command, operands []*Value) {
 	}
 }
 
-// InPlace is like Launch for a kernel whose result has the shape of its first operand x, and may overwrite it.
+// InPlace runs a kernel whose result has the shape of its first operand x, and returns that result. It overwrites the
+// memory of x if x is donated and has no other use.
 func (m *Machine) InPlace(c kernel.Command, x *Value, others ...*Value) *Value {
 	if !x.IsDense() {
 		x = m.Dense(x).Donate()

@@ -22,7 +22,7 @@ func (m *Machine) Empty(t array.Type, shape ...int) *Value {
 	return v
 }
 
-// Zeros is like Empty for a tensor of zeros.
+// Zeros returns a dense tensor on the device that is filled with zeros.
 func (m *Machine) Zeros(t array.Type, shape ...int) *Value {
 	out := m.Empty(t, shape...)
 	if out.Len() > 0 {
@@ -123,7 +123,8 @@ func (m *Machine) strided(f kernel.Function, a, b *Value) *Value {
 	return out
 }
 
-// stridedInto is like strided for a dense result that exists already and is not empty.
+// stridedInto applies a binary function to two views of the same shape, and writes the result to out, which must be
+// dense and not empty. The kernel takes four axes, so the others become a loop.
 func (m *Machine) stridedInto(out *Value, f kernel.Function, a, b *Value) {
 	shape, strides := array.Coalesce(a.Shape, a.strides, b.strides, out.strides)
 	for len(shape) < 4 {

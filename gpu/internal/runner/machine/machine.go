@@ -61,7 +61,7 @@ type Machine struct {
 	device  Device
 	arena   arena
 	buffers []kernel.Buffer // of constants
-	folding bool            // results are constants
+	folding bool            // within Fold, whose results are constants
 	unused  []*storage      // storages that had no references when they were added
 
 	storages int // that newStorage has made

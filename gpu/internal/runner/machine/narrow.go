@@ -113,6 +113,8 @@ func (m *Machine) widenRange(s *storage, start, end int) widening {
 	return w
 }
 
+// counting returns an operand that holds the int32 values from 0 to widenedRows-1, with which GetRows copies rows in
+// order. It uploads them on first use.
 func (m *Machine) counting() kernel.Operand {
 	if m.narrow.counting == 0 {
 		var numbers []byte

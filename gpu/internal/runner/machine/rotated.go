@@ -5,8 +5,12 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TakesInt8 reports whether a linear layer's product of so many rows with the matrix b computes in int8. An operator
-// asks once for its whole product, so that the answer does not depend on how a target divides the work.
+// TakesInt8 reports whether the product of a linear layer's input, which has the given number of rows, with the matrix
+// b computes in int8. It does if m.Int8 is set, the product is large, and no constant is being computed (see Fold).
+//
+// As a side effect, TakesInt8 adds the int8 cost of such a product to m.LargeProducts and to the plan being traced,
+// even if m.Int8 is off, so that an estimate can tell how much work int8 would cover. An operator must therefore ask
+// exactly once for each whole product, which also keeps the answer independent of how a target divides the work.
 func (m *Machine) TakesInt8(rows int, b *Value) bool {
 	if m.folding || !kernel.IsLargeProduct(rows, b.Dim(-1), b.Dim(-2)) {
 		return false
@@ -19,8 +23,8 @@ func (m *Machine) TakesInt8(rows int, b *Value) bool {
 	return m.Int8
 }
 
-// rotatedCost returns about the cost of a product in int8, for which a constant would be stored in 8 bits. Each element
-// of an operand is read, and its quantized byte is written and read.
+// rotatedCost returns the approximate cost of a product with the int8 kernel GemmRotated, assuming that a constant b is
+// stored in 8 bits. Each element of an operand is read, and its quantized byte is written and read.
 func rotatedCost(rows int, b *Value) kernel.Cost {
 	m, n, k := uint64(rows), uint64(b.Dim(-1)), uint64(b.Dim(-2))
 	const ofFloat32, ofInt8 = 4 + 2, 1 + 2
@@ -31,7 +35,8 @@ func rotatedCost(rows int, b *Value) kernel.Cost {
 	return kernel.Cost{FLOP: 2 * m * n * k, Bytes: 4*m*n + ofFloat32*m*k + ofB*k*n}
 }
 
-// matMulRotated is MatMulInto in int8, for operands that have the batch axes of dst.
+// matMulRotated writes the product of a and b to dst, computing in int8. It is the path of MatMulInto for operands that
+// have the batch axes of dst.
 func (m *Machine) matMulRotated(dst, a, b *Value, e Epilogue) {
 	m.operand(a) // All parts share one float32 copy of a narrow weight.
 	for _, index := range array.Indices(dst.Shape[:dst.Rank()-2]) {

@@ -61,6 +61,8 @@ func (m *Machine) AttendBackward(a SDPA, gradient *Value) []*Value {
 // A linear layer stores them that way, so its results need no transposition.
 func swapHeads(x *Value) *Value { return x.Move(1, 2) }
 
+// sdpaCommand returns the forward or backward attention command for a, with its operands A and B bound. It queues the
+// commands that pack the keys, the values and any mask into B. The caller sets the remaining operands.
 func (m *Machine) sdpaCommand(op kernel.Op, a SDPA) kernel.Command {
 	q, keys := a.Query, a.Key.Dim(2)
 	c := kernel.Command{Op: op, M: uint32(q.Dim(2)), N: uint32(q.Dim(1)), K: uint32(q.Dim(3)), L: uint32(a.Key.Dim(1))}
@@ -89,6 +91,8 @@ func (m *Machine) sdpaCommand(op kernel.Op, a SDPA) kernel.Command {
 	return c
 }
 
+// emitSDPA queues an attention command in as many pieces as the limit on a command's FLOP requires. With dropout, each
+// piece gets the run's seed before it is submitted.
 func (m *Machine) emitSDPA(c kernel.Command, a SDPA) {
 	before := m.work
 	for _, part := range c.SDPAParts(m.sdpaCommandFLOP()) {

@@ -174,7 +174,7 @@ type pendingPatch struct {
 	index int // of the command in Machine.pending
 }
 
-// emitPatched is like emit for one command, which is patched before each submission.
+// emitPatched queues a command whose parameters p sets again before each submission.
 func (m *Machine) emitPatched(c kernel.Command, p Patch) {
 	p.From = m.onHost(p.From)
 	p.Set(&c, p.From.array())
@@ -227,7 +227,8 @@ func (m *Machine) Random(distribution kernel.Function, shape []int, p Patch) *Va
 	return out
 }
 
-// RandomFromInputs is like Random, with a key that also depends on the elements of the run's inputs.
+// RandomFromInputs returns random numbers of a distribution of the random kernel. They depend on the seed, the stream
+// and a hash of the elements of the run's inputs.
 func (m *Machine) RandomFromInputs(distribution kernel.Function, shape []int, seed, stream uint32) *Value {
 	if m.inputHash == nil {
 		m.inputHash = m.Eval(func(in []*array.Array) *array.Array {

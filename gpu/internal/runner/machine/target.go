@@ -24,7 +24,8 @@ func (t Target) TileLen() int {
 	return 1 << 19
 }
 
-// ScoresLen is like TileLen for attention's scores, of which the backward pass has two tiles at a time.
+// ScoresLen returns the number of attention scores to work on at a time. On a CPU it is half of TileLen, because the
+// backward pass keeps two tiles of scores in the cache.
 func (t Target) ScoresLen() int {
 	if t.GPU {
 		return t.TileLen()

@@ -29,7 +29,7 @@ var codes = [...]string{
 	array.Uint8: "u1", array.Uint16: "u2", array.Uint32: "u4", array.Uint64: "u8",
 }
 
-// complexCodes is like codes for pairs of a real and an imaginary part.
+// complexCodes holds NumPy's code for the complex type whose real and imaginary parts have each float type.
 var complexCodes = [...]string{array.Float32: "c8", array.Float64: "c16"}
 
 // A Header describes the array in a file.
@@ -56,7 +56,8 @@ func Read(file *io.SectionReader) (h Header, start int64) {
 	return h, start
 }
 
-// ReadLarge is like Read, except that only each row must be small enough for an array, and not the whole.
+// ReadLarge returns a file's header and the offset of its elements, and checks that the rest of the file is exactly
+// those. Unlike Read, it requires only each row to be small enough for an array, and not the whole.
 func ReadLarge(file *io.SectionReader) (h Header, start int64) {
 	var prefix [12]byte
 	if n, _ := file.ReadAt(prefix[:], 0); n < len(prefix) || string(prefix[:len(magic)]) != magic {

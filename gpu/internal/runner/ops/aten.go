@@ -144,7 +144,8 @@ func (c *call) resultType() array.Type {
 	return array.Float32
 }
 
-// convert is like cast, but keeps a value on the device where that needs no rounding.
+// convert returns x in the type t. Unlike cast, it keeps a value on the device wherever the conversion needs no
+// rounding.
 func (c *call) convert(x *value, t array.Type) *value {
 	switch {
 	case x.Type == t:

@@ -46,6 +46,8 @@ type attentionTile struct {
 	drawn  int // the number of scores in earlier tiles
 }
 
+// inTiles prepares an attention that does not suit the SDPA kernel. It is computed with matmuls instead, one tile of
+// scores at a time.
 func (c *call) inTiles(o machine.SDPA) *tiledAttention {
 	q, k, v := o.Query, o.Key, o.Value
 	a := &tiledAttention{
@@ -272,6 +274,7 @@ func (a *tiledAttention) uniformOf(t attentionTile) *value {
 	return a.Reshape(numbers.Slice(0, skipped, n, 1), shape...)
 }
 
+// forward returns the attention's output. It computes the scores one tile at a time.
 func (a *tiledAttention) forward() *value {
 	out := a.Empty(array.Float32, with(a.q.Shape, 3, a.v.Dim(3))...)
 	boosted := machine.Epilogue{Alpha: a.boost()}
@@ -285,6 +288,8 @@ func (a *tiledAttention) forward() *value {
 	return a.byHead(a.Binary(kernel.Times, a.byToken(out), a.byToken(factors)))
 }
 
+// backward returns the gradients of the queries, the keys, the values and the mask. Only those that the node's outputs
+// ask for are valid. It computes the attention weights of each tile again.
 func (a *tiledAttention) backward() []*value {
 	gradOut := a.matrices(a.arg("gradient"))
 	accumulates := a.causal || a.queries > a.blockLen()

@@ -74,7 +74,8 @@ func (c *call) operand(name string) *value { return c.convert(c.arg(name), c.res
 
 func (c *call) operands() (self, other *value) { return c.operand("self"), c.operand("other") }
 
-// calculate is like combine, but keeps the logic of masks on the device, and computes outer products there.
+// calculate applies f to the elements of a and b, with broadcasting. It uses the device in two more cases than combine:
+// for boolean masks that are there already, and for large outer products.
 func (c *call) calculate(f binary, a, b *value) *value {
 	if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy()) {
 		return c.convert(c.combine(f, c.real(a), c.real(b)), array.Bool)

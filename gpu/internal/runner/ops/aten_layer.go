@@ -10,6 +10,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// atenLayerOperators returns PyTorch's operators for matrix products, softmax, layer norm and batch norm.
 func atenLayerOperators() []operator {
 	product := func(c *call) *value { return c.affine(c.self(), c.arg("mat2"), nil, 1) }
 	return append(softmaxOperators(), []operator{

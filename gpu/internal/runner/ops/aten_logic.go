@@ -8,6 +8,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// atenLogicOperators returns PyTorch's comparisons, and its logical and bitwise operators.
 func atenLogicOperators() []operator {
 	relation := func(name string, f kernel.Function, left, right string) operator {
 		return single(name, func(c *call) *value { return c.compare(f, c.arg(left).Donate(), c.arg(right).Donate()) })
@@ -106,7 +107,8 @@ func jointRanks(in []*array.Array) (ranks []*array.Array) {
 	return ranks
 }
 
-// choose is like where, but keeps floats and masks on the device. It also makes long floats there, for kernels to read.
+// choose returns yes where the condition holds, and no elsewhere. For floats and masks it uses the device if an operand
+// is there already. It also computes long float results there, since kernels will read them.
 func (c *call) choose(condition, yes, no *value) *value {
 	isLong := yes.Type.IsFloat() && condition.Len() >= longLen
 	if isInteger(yes.Type) || !isLong && !condition.IsHeavy() && !yes.IsHeavy() && !no.IsHeavy() {

@@ -7,6 +7,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// atenReduceOperators returns PyTorch's reductions and its cumulative operators, such as sum, argmax and cumsum.
 func atenReduceOperators() []operator {
 	over := func(name string, reduce func(c *call, x *value, axes uint64) *value) operator {
 		return single(name, func(c *call) *value { return c.reduceArg(c.operand("self"), reduce) })
@@ -105,6 +106,7 @@ func extreme(f binary, largest bool) func(c *call) []*value {
 	}
 }
 
+// positionOf implements PyTorch's argmax if largest is set, and otherwise its argmin.
 func (c *call) positionOf(largest bool) *value {
 	x := c.self()
 	if len(c.ints("dim")) == 0 || x.Rank() == 0 {

@@ -72,6 +72,8 @@ func (c *call) second() *value {
 	return b
 }
 
+// combine applies f to the elements of a and b, with broadcasting. It uses the device if f has a kernel, and an operand
+// is there already or the result is large. Otherwise it computes on the host.
 func (c *call) combine(f binary, a, b *value) *value {
 	t := a.Type
 	if float := t.IsFloat(); float != b.Type.IsFloat() || float && f.float == nil || !float && f.integer == nil {

@@ -83,8 +83,9 @@ func (a *multiHead) maskBy(lengths *value, queries int, penalty float64, sees fu
 	}, lengths))
 }
 
-// maskWindow lets a query see so many keys before and after its own, where -1 means all. With lengths, the last query
-// is that of a sequence's last key, and later keys are padding.
+// maskWindow limits each query to a sliding window: its own position, with the given numbers of keys before and after
+// it, where -1 means all. If the sequences' lengths are given, the last query has the position of its sequence's last
+// key, and later keys are padding, which is hidden too.
 func (a *multiHead) maskWindow(lengths *value, before, after int) {
 	queries, isPadded := a.q.Dim(2), lengths != nil
 	if !isPadded && before < 0 && after < 0 {

@@ -164,6 +164,8 @@ func (s *varState) nextUse(now int) int {
 	return next
 }
 
+// run runs the routine's steps in order. Before each step it recomputes the evicted values that the step reads. After a
+// step that precedes RequireFinite, it evicts values if too many bytes are live.
 func (rc *recomputer) run() {
 	isHeld := func(v graph.Var) bool { return rc.state(v).holds > 0 }
 	for i, s := range rc.routine.steps {
@@ -373,6 +375,8 @@ func (rc *recomputer) require(e *eviction, state *varState) bool {
 	return true
 }
 
+// evict frees the values of e, and marks the nodes that made them as pending, which means that they must run again. It
+// holds the inputs of those nodes until then.
 func (rc *recomputer) evict(e *eviction) {
 	mark := rc.machine.Mark()
 	rc.drop(e.vars)

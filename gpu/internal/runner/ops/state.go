@@ -16,6 +16,8 @@ import (
 
 const variableOp, requireFiniteOp = "idlemesh.Variable", "idlemesh.RequireFinite"
 
+// stateOperators returns the operators for the variables that a session keeps between runs, including the optimizers
+// that update them.
 func stateOperators() []operator {
 	return []operator{
 		single(variableOp, func(c *call) *value { return c.Variable(c.Name, c.in(0)) }),

@@ -88,7 +88,8 @@ func (c *call) each(x *value, t array.Type, f func(float64) float64) *value {
 	}, x)
 }
 
-// cast does not round a heavy tensor to 16 bits, because kernels compute in float32 anyway.
+// cast returns x in the type t. It does not round a tensor on the device (see IsHeavy) to 16 bits, because kernels
+// compute in float32 anyway.
 func (c *call) cast(x *value, t array.Type) *value {
 	if x.Type == t || x.IsHeavy() && t.IsFloat() {
 		return x.As(t)
