@@ -101,6 +101,8 @@ func (d *Device) selectKernels(g caseGroup) (err error) {
 	return err
 }
 
+// caseGroups returns the conformance cases for this device, grouped by kernel. Each fast kernel of a tunable backend
+// gets a group of its own. If short is set, a group keeps only one case in every shortStride.
 func (d *Device) caseGroups(short bool) []caseGroup {
 	cases := conformance.Reference()
 	if d.Info().Backend != "cpu" { // The other cases compare with the CPU.

@@ -54,7 +54,8 @@ func (d *Device) WatchKernels(w KernelWatcher, isolateUntil time.Time) {
 	})
 }
 
-// launchWatched is like the backend's Launch, but isolates the commands if WatchKernels has asked for that.
+// launchWatched runs commands on the backend. During the isolation that WatchKernels has asked for, it launches them
+// one at a time and tells the watcher the kernel of each, so that a fault can be attributed to it.
 func (d *Device) launchWatched(stop <-chan struct{}, cmds []kernel.Command) error {
 	if d.watcher == nil || !time.Now().Before(d.isolateUntil) {
 		return d.b.Launch(stop, cmds)

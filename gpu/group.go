@@ -92,7 +92,8 @@ func (g *Group) Write(b kernel.Buffer, off uint64, p []byte) error {
 	return g.memberOf(b).Write(b, off, p)
 }
 
-// Zero is like Session.Zero.
+// Zero sets a whole buffer to zero on the device that holds it. It returns errors.ErrUnsupported if the backend has no
+// such operation, and the caller must then use Write.
 func (g *Group) Zero(b kernel.Buffer) error { return g.memberOf(b).Zero(b) }
 
 // Read waits for the buffer's device, and then copies from the buffer at off into p.

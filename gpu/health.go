@@ -19,7 +19,8 @@ func (d *Device) Prepare() error {
 // maxCompileSteps limits the reports of Compile, because a node accepts only so many from a worker.
 const maxCompileSteps = 64
 
-// Compile is like Prepare, and calls report before every few kernels if the backend tells its progress.
+// Compile compiles all kernels now, if the backend would otherwise compile each on first use. It calls report before
+// every few kernels if the backend tells its progress.
 func (d *Device) Compile(report func(Step)) error {
 	b, ok := d.b.(interface {
 		Compile(report func(done, total int, name string)) error

@@ -97,6 +97,7 @@ func loadPattern(p []byte, buffer, offset int) {
 	}
 }
 
+// fill allocates count buffers of loadBuffer bytes, and writes the pattern that verify expects to each.
 func (t *loadTest) fill(ctx context.Context, count int) error {
 	chunk := make([]byte, loadChunk)
 	for i := 0; i < count && ctx.Err() == nil; i++ {
@@ -117,6 +118,7 @@ func (t *loadTest) fill(ctx context.Context, count int) error {
 	return ctx.Err()
 }
 
+// verify reads back the buffers that fill has written, and fails at the first chunk that differs from the pattern.
 func (t *loadTest) verify(ctx context.Context) error {
 	got, want := make([]byte, loadChunk), make([]byte, loadChunk)
 	for i := 0; i < len(t.buffers) && ctx.Err() == nil; i++ {

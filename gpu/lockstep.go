@@ -52,6 +52,7 @@ func (l *lockstep) NoteConfinement() { noteConfinement(l.Backend) }
 
 func (l *lockstep) Close() error { return errors.Join(l.Backend.Close(), l.cpu.Close()) }
 
+// Alloc allocates a buffer on the device and its copy on the CPU, and returns the device's handle.
 func (l *lockstep) Alloc(size uint64) (kernel.Buffer, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

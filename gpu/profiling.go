@@ -60,14 +60,15 @@ func (s *Session) profileChunkLocked(cmds []kernel.Command, from, to int) (int, 
 	return end, cost, &t.busy
 }
 
-// StartProfile is like Session.StartProfile on every device.
+// StartProfile makes every device of the group time each kernel. See Session.StartProfile for what that costs.
 func (g *Group) StartProfile() {
 	for _, m := range g.members {
 		m.StartProfile()
 	}
 }
 
-// Profile is like Session.Profile, and sums over the devices.
+// Profile waits for the submitted commands, and returns each kernel's totals since StartProfile, summed over the
+// devices.
 func (g *Group) Profile() []profile.Kernel {
 	var sum profile.Run
 	for _, m := range g.members {

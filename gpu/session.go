@@ -234,6 +234,7 @@ func (s *Session) flushLocked() error {
 // Asynchronous reports whether Submit can return before its commands have finished.
 func (s *Session) Asynchronous() bool { return s.d.queue.backend != nil }
 
+// checkRangeLocked returns the session's buffer b, and fails unless it exists and has n bytes at off.
 func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, error) {
 	buf, ok := s.bufs[b]
 	if !ok {
@@ -245,7 +246,8 @@ func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, 
 	return buf, nil
 }
 
-// writableLocked is like checkRangeLocked, but also refuses shared weights.
+// writableLocked returns the session's buffer b for a write of n bytes at off. It fails if the range is not within the
+// buffer, or if the buffer holds shared weights, which are read-only.
 func (s *Session) writableLocked(b kernel.Buffer, off uint64, n int) (buffer, error) {
 	buf, err := s.checkRangeLocked(b, off, n)
 	if err == nil && buf.w != nil {

@@ -18,7 +18,8 @@ func (b *Backend) Enqueue(cmds []kernel.Command) (wait func() (time.Duration, er
 	return b.own.Run(cmds)
 }
 
-// enqueueTable is like Enqueue for commands other than kernel.Custom.
+// enqueueTable queues commands of the kernel table, which excludes kernel.Custom, after tuning any fast kernels for
+// them. It returns the function that waits for them, as Enqueue does.
 func (b *Backend) enqueueTable(cmds []kernel.Command) (wait func() (time.Duration, error), err error) {
 	b.running.Lock()
 	defer b.running.Unlock()

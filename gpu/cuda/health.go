@@ -41,7 +41,8 @@ func (b *Backend) Exclusive() bool { return b.exclusive }
 // Prepare creates the context and has the driver compile every kernel, which also fills the driver's JIT cache.
 func (b *Backend) Prepare() error { return b.Compile(func(int, int, string) {}) }
 
-// Compile is like Prepare, and calls report before each kernel. The callback must not use b.
+// Compile creates the context and has the driver compile every kernel. It calls report before each kernel, and that
+// callback must not use b.
 func (b *Backend) Compile(report func(done, total int, name string)) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -91,7 +91,7 @@ func (b *Backend) freeLocked(h kernel.Buffer) {
 	}
 }
 
-// reclaimLocked frees the memory that only saves time, which is that of the pool and of the graphs. It reports whether
+// reclaimLocked frees the device memory that is held only for speed: pooled buffers and CUDA graphs. It reports whether
 // there was any.
 func (b *Backend) reclaimLocked() bool {
 	d := &b.gpu

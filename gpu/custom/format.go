@@ -68,7 +68,8 @@ type Kernel struct {
 	sites []ir.Site
 }
 
-// Open is like Check, for a kernel that will run many times. The caller must not modify code afterwards.
+// Open checks that code is a kernel, and returns it in a form that suits many runs. The error names the source line if
+// the kernel has lines. The caller must not modify code afterwards.
 func Open(code []byte) (*Kernel, error) {
 	program, err := wasm.Compile(code)
 	var refusal *wasm.Error

@@ -32,7 +32,8 @@ func withSection(module []byte, name string, contents []byte) []byte {
 // A Line says where the instructions from one offset of a kernel up to the next Line come from.
 type Line struct {
 	Offset int
-	// Position is like "main.go:12". It is empty for a library's code, so that an error names the line of its caller.
+	// Position is a file and a line, such as "main.go:12". It is empty for a library's code, so that an error names the
+	// line of its caller.
 	Position string
 	// Reason explains an unreachable instruction, as in "index out of range". It may be empty.
 	Reason string
@@ -48,6 +49,8 @@ func WithLines(code []byte, lines []Line) []byte {
 	return withSection(code, linesSection, text)
 }
 
+// readLines decodes a kernel's table of source lines from its custom sections. Each entry is a line of text with an
+// offset, a position and a reason, separated by tabs. Entries without a valid offset are skipped.
 func readLines(code []byte) (lines []Line) {
 	for _, section := range wasm.CustomSections(code, linesSection) {
 		for row := range strings.Lines(string(section)) {

@@ -45,6 +45,8 @@ func (c *Command) Cells() uint64 {
 // ItemFLOP returns what one item of a Custom command costs.
 func ItemFLOP(fuel, rowWords uint32) uint64 { return u(fuel) + u(rowWords) + itemOverhead }
 
+// custom is the shape function of Custom, which runs an own kernel. Its cost follows from the limit of fuel for each
+// item, because the kernel's code is not known here.
 func custom(c *Command, f *footprint) string {
 	fuel, arguments := c.Params[CustomFuel], u(c.Params[CustomArguments])
 	switch {

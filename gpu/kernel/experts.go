@@ -22,6 +22,8 @@ func gemmGrouped(c *Command, f *footprint) string {
 	return ""
 }
 
+// gemmExperts is the shape function of GemmExperts. B must hold all L experts, but the memory traffic counts at most
+// one expert for each row of A.
 func gemmExperts(c *Command, f *footprint) string {
 	m, n, k := u(c.M), u(c.N), u(c.K)
 	rows, columns := k, n
@@ -45,7 +47,8 @@ func gemmExperts(c *Command, f *footprint) string {
 	return ""
 }
 
-// floatsOrWeights is like weights, but also accepts F32 in rows of any length.
+// floatsOrWeights returns the extent of a matrix of type t. It reports false unless t is F32, or a weight type whose
+// block size divides the number of columns.
 func floatsOrWeights(t DType, rows, columns uint64) (extent, bool) {
 	if t == F32 {
 		return reads(prod(rows, columns)), true

@@ -88,7 +88,8 @@ func (x Expr) Params() [10]uint32 {
 	return x.Encode()
 }
 
-// Encode is like Params, but does not affect the module's version. It is for libraries that also work with BaseVersion.
+// Encode returns the Params of a command that runs x. Unlike the method Params, it does not raise the module's version,
+// so it suits libraries that also work with BaseVersion.
 func (x Expr) Encode() (p [10]uint32) {
 	if len(x) > MaxProgram {
 		x = invalidExpr

@@ -10,6 +10,7 @@ const MaxRotatedDepth = 1 << 17
 // too few rows and columns to keep it busy.
 const FastRotatedDepth = 1 << 14
 
+// gemmRotated is the shape function of GemmRotated. Its memory traffic includes the int8 copies of both operands.
 func gemmRotated(c *Command, f *footprint) string {
 	m, n, k := u(c.M), u(c.N), u(c.K)
 	if k > MaxRotatedDepth {

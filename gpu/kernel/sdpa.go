@@ -101,6 +101,7 @@ func (c *Command) scoresBefore(number uint64) uint64 {
 	return ofHead*u(c.N) + t.Head*max(t.Tokens, MinSDPATokens)*t.Rows
 }
 
+// sdpaFLOP returns the billed FLOP of the tiles from first up to end, including their softmax and any dropout.
 func (c *Command) sdpaFLOP(first, end uint64) uint64 {
 	const ofSoftmax, ofDropout = ExpFLOP + 4, 40
 	dim := max(u(c.K), minSDPAHead)
@@ -114,6 +115,7 @@ func (c *Command) sdpaFLOP(first, end uint64) uint64 {
 	return mul(c.scoresBefore(end)-c.scoresBefore(first), each)
 }
 
+// checkSDPA returns the reason why the sizes, flags or parameters of an SDPA or SDPABack command are invalid, or "".
 func checkSDPA(c *Command) string {
 	const bitsOfOne = 0x3f800000
 	p := &c.Params
@@ -138,6 +140,8 @@ func checkSDPA(c *Command) string {
 	return ""
 }
 
+// sdpa is the shape function of SDPA and SDPABack. The operands must hold all tiles, but the cost covers only the range
+// of tiles that the command computes.
 func sdpa(c *Command, f *footprint) string {
 	if err := checkSDPA(c); err != "" {
 		return err

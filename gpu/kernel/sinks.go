@@ -1,7 +1,7 @@
 package kernel
 
-// BaseOp returns the kernel whose implementation can run c. That is ExactOp, except for AttentionSinks: a backend runs
-// it with the attention kernel for its KV cache, which recognises sinks by Params[6].
+// BaseOp returns the kernel whose implementation can run c. It equals ExactOp, except for AttentionSinks: a backend
+// runs such a command with the attention kernel for its KV cache, which recognises sinks by Params[6].
 func (c *Command) BaseOp() Op {
 	switch {
 	case c.Op != AttentionSinks:

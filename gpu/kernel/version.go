@@ -33,7 +33,7 @@ const versionSuffix = ":needs="
 // module in which the call is reachable. The builders of package op call it for the kernels that need it.
 func RequireVersion6() { link(VersionVariable + versionSuffix + "6") }
 
-// RequireVersion7 is like RequireVersion6, for version 7.
+// RequireVersion7 makes a module ask for at least version 7, by linking a marker as RequireVersion6 does.
 func RequireVersion7() { link(VersionVariable + versionSuffix + "7") }
 
 // link keeps its argument in the binary, because the compiler cannot see that it is unused.
@@ -41,9 +41,9 @@ func RequireVersion7() { link(VersionVariable + versionSuffix + "7") }
 //go:noinline
 func link(string) {}
 
-// RequestedVersion returns the version that a module's binary asks for. That is the highest of its markers, or
-// BaseVersion if it has none. VersionVariable outside a marker asks for the last version before CustomVersion, and an
-// import of the host function map asks for CustomVersion.
+// RequestedVersion returns the version that a module's binary asks for: the highest among its markers, or BaseVersion
+// if it has none. VersionVariable outside a marker asks for the last version before CustomVersion, and an import of the
+// host function map asks for CustomVersion.
 func RequestedVersion(module []byte) Version {
 	if bytes.Contains(module, []byte(mapImport)) {
 		return CustomVersion

@@ -63,6 +63,8 @@ func (b *Backend) compileOwn(p *ir.Program) (_ offload.Compiled, err error) {
 	return k, nil
 }
 
+// build compiles OpenCL C source, and sets k.program and k.function. The program stays set if only its entry point
+// cannot be created.
 func (k *ownKernel) build(source string) (err error) {
 	b := k.backend
 	if k.program, err = b.buildSource(source); err != nil {

@@ -10,10 +10,10 @@ type Expr struct{ code kernel.Expr }
 // plane selects among them.
 func LoadA(plane int) Expr { return Expr{kernel.Load(0, plane)} }
 
-// LoadB is like LoadA, for operand B.
+// LoadB returns the element of operand B in the given plane. See LoadA for planes.
 func LoadB(plane int) Expr { return Expr{kernel.Load(1, plane)} }
 
-// LoadC is like LoadA, for operand C.
+// LoadC returns the element of operand C in the given plane. See LoadA for planes.
 func LoadC(plane int) Expr { return Expr{kernel.Load(2, plane)} }
 
 // Constant returns a number.

@@ -219,6 +219,8 @@ func attentions() []signature {
 	}
 }
 
+// sequences returns the signatures of the kernels for token sequences other than attention: embedding lookups, RoPE,
+// writes to the KV cache, and recurrent layers.
 func sequences() []signature {
 	lookup := []field{operand("B", "Indices").of(kernel.I32), rows, cols, size("K", "TableRows")}
 	appended := []field{operand("A", "Keys"), operand("B", "Values"), tokens, integer(kernel.KVRow, "FirstRow", 4)}
@@ -245,6 +247,7 @@ func sequences() []signature {
 	}
 }
 
+// selections returns the signatures of the kernels that select, sample, reduce or sort elements.
 func selections() []signature {
 	indices := dst.of(kernel.I32)
 	return []signature{
@@ -260,6 +263,7 @@ func selections() []signature {
 	}
 }
 
+// memory returns the signatures of the kernels that fill, copy or convert a tensor.
 func memory() []signature {
 	copied := dst.through("typeLike", member("X")).about("gets the type of A")
 	value := scalar(param(kernel.FillBits), "Value", "float64", nil, -7.5).through("elementBits", member("Dst"))
