@@ -56,6 +56,8 @@ func (k *keptStates) selected(lines []byte) (all []string, _ error) {
 	return all, nil
 }
 
+// keep copies the session's current variables into each of the named checkpoints, which it creates on first use. A
+// checkpoint whose copy fails no longer counts as valid.
 func (k *keptStates) keep(names []string) error {
 	for _, name := range names {
 		if k.byName[name] == nil {

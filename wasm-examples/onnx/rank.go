@@ -58,6 +58,8 @@ func (r *rank) advance() (more bool, err error) {
 	return more, err
 }
 
+// takeStep runs the next training step, and reports whether work remains. At the start, and after the pool has changed,
+// it first brings all ranks to the same state.
 func (r *rank) takeStep() (more bool, err error) {
 	if !r.inSync {
 		if err := r.session.CreateVariables(); err != nil {
@@ -161,7 +163,8 @@ func (r *rank) runStep() error {
 	return errors.Join(err, r.commit(end, append(r.log, lines...)), r.kept.observe(lines, end == r.samples.count))
 }
 
-// gatherTensors appends the tensors of all ranks to the log in rank order, which is that of their samples.
+// gatherTensors appends the output tensors of all ranks to r.tensors. They go in rank order, which is also the order of
+// their samples.
 func (r *rank) gatherTensors(own [][]byte) error {
 	if !r.job.ReportsTensors() {
 		return nil

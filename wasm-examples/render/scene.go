@@ -19,6 +19,7 @@ type sphere struct {
 	material material
 }
 
+// scene returns the spheres to render, which all rest on the plane y = 0.
 func scene() []sphere {
 	ball := func(x, z, radius float32, m material, colour vector) sphere {
 		return sphere{vector{x, radius, z}, radius, colour, m}

@@ -121,6 +121,8 @@ func (l *session) finish() error {
 	return l.saveAll()
 }
 
+// saveAll reports the numbers of steps and tokens as metrics, and writes the model, the checkpoint and the plot of the
+// losses to /out.
 func (l *session) saveAll() error {
 	guest.Metric("steps", float64(l.done))
 	guest.Metric("tokens", float64(l.done*l.Batch*l.Length))

@@ -29,13 +29,15 @@ func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Re
 	return Prepare(t, mode, inputs)(args...)
 }
 
-// Prepare is like Run, but returns a function that runs the module. Repeated calls use the same worker.
+// Prepare builds the package in the working directory with the given Go build mode, and returns a function that runs
+// the module. That function fails the test unless the module exits with status 0. Repeated calls use the same worker.
 func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	return PrepareTB(t, mode, inputs)
 }
 
-// PrepareTB is like Prepare, and also takes a benchmark.
+// PrepareTB builds the package in the working directory, and returns a function that runs the module, as Prepare does.
+// It accepts a benchmark as well as a test.
 func PrepareTB(t testing.TB, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	p, s, blobs := prepare(t, ".", mode, inputs)
@@ -102,6 +104,8 @@ func prepare(t testing.TB, dir, mode string, inputs map[string]string) (*sandbox
 	return p, s, blobs
 }
 
+// execute runs a module in the sandbox, and returns its outputs and metrics. It fails the test unless the module exits
+// with status 0.
 func execute(t testing.TB, p *sandbox.Pool, s sandbox.Spec, blobs host) Result {
 	t.Helper()
 	res, err := p.Execute(t.Context(), "tenant", s, blobs)
