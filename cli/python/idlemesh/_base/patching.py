@@ -62,6 +62,7 @@ class _Finder:
         self._finding: set[str] = set()
 
     def find_spec(self, name: str, *_: Any, **__: Any) -> ModuleSpec | None:
+        """Returns the usual spec of a module that has a patch, with a loader that applies it after the import."""
         if name not in self._patches or name in self._finding:
             return None
         self._finding.add(name)

@@ -90,7 +90,10 @@ def callers(frame: FrameType | None) -> Iterator[FrameType]:
 
 
 def located(stack: Iterable[FrameType]) -> Location:
-    """Is like here for any frames, the innermost first."""
+    """Returns the innermost line of the user's code among some frames, and the library's line to which it has led.
+
+    The stack must list the innermost frame first.
+    """
     library: Location = ()
     user = _Author.USER  # This loop runs for every recorded call, and looking up an enum's member is slow.
     for frame in stack:

@@ -53,6 +53,7 @@ class Dataflow:
             self._add(index, recording.calls[index])
 
     def _add(self, index: int, call: Call) -> None:
+        """Notes which earlier calls a call needs, and which base tensors it reads and writes."""
         schema, operands = schema_of(call.op), operands_of(call)
         results = [number for number in call.results if number is not None]
         self._needs.append(self._sources(operands) + ([] if call.repeats is None else [call.repeats]))

@@ -121,6 +121,7 @@ class WhileRecording(OnCPU):
             return super().__torch_function__(func, types, args, kwargs)
 
     def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Calls a function of PyTorch, or a replacement if the recorder could not follow the original."""
         if self._selections.are_among(args, kwargs):
             result = call_lazily(func, args, kwargs)
             if result is not NotImplemented:
@@ -254,6 +255,7 @@ def _lstm_layer(
     b_ih: Tensor | None = None,
     b_hh: Tensor | None = None,
 ) -> tuple[Tensor, Tensor, Tensor]:
+    """Runs one direction of an LSTM layer over the first axis of x, and returns the outputs and the last h and c."""
     order = -1 if reverse else 1
     outputs = []
     for from_input in F.linear(x, w_ih, b_ih).unbind()[::order]:

@@ -250,6 +250,7 @@ def _members_of_optimizer(optimizer: torch.optim.Optimizer) -> dict[str, Any]:
 
 
 def _members_of_callable(x: Any) -> dict[str, Any]:
+    """Returns the objects that a callable refers to, by their labels. Only the user's functions list their globals."""
     if isinstance(x, weakref.ref):
         return {WEAK_REFERENCE: x()}
     if isinstance(x, MethodType):
@@ -307,6 +308,7 @@ def _inner_table(x: Any, name: str) -> tuple[dict[str, Any], str]:
 
 
 def _set(x: Any, name: str, value: Any) -> None:
+    """Sets one member of an object, wherever that kind of object keeps it: in a dict, a slot, a cell or the globals."""
     if "." in name and isinstance(x, (FunctionType, DataLoader)):
         table, key = _inner_table(x, name)
         table[key] = value

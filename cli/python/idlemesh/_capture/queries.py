@@ -23,6 +23,7 @@ class Evaluator:
         self._buffers = query.buffers
 
     def answer(self, batch: Sequence[torch.Tensor]) -> torch.Tensor:
+        """Computes the queried tensor for a batch, out of sight of the recorder."""
         part = self._part
         sources: dict[str, Any] = {
             "batch": batch,

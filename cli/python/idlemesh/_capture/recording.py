@@ -167,6 +167,7 @@ class Schema(NamedTuple):
 
 @functools.cache
 def schema_of(op: Any) -> Schema:
+    """Returns an operator's argument names, which of them it changes or returns, and whether it is a view or random."""
     declared = op._schema
     written = {arg.name: arg.alias_info for arg in declared.arguments if arg.name in written_arguments(op)}
 

@@ -160,7 +160,10 @@ class HostValues:
         return tuple(constants)
 
     def add_scalars(self, scalars: Array, constants: tuple[tuple[int, bytes], ...]) -> StepValues:
-        """Is like add, given the step's scalars and a result of add_constants."""
+        """Notes which of a step's scalars vary, and returns the step's values in the form that the method vector takes.
+
+        The constants are a result of add_constants.
+        """
         bits = scalars.view(np.int64)
         distinct, positions = np.unique(bits, return_inverse=True)
         differs = bits != self._bits

@@ -60,12 +60,17 @@ It has the operator's ID, the names of the keyword arguments, and then these ite
 
 
 class CallEncoder:
-    """Splits calls into their keys, their tensors and their lifted numbers. A script's step makes thousands of them."""
+    """Splits calls into their keys, their tensors and their lifted numbers. A script's step makes thousands of them.
+
+    A lifted number is an argument that is kept beside the key and not in it, so that calls which differ only in such
+    numbers, as in a learning rate, share a signature.
+    """
 
     def __init__(self, usual_tensor: type[Tensor], describe: Callable[[Any], Hashable], lift_limit: float) -> None:
-        """describe gives a tensor's item in a key. No integer is lifted whose magnitude exceeds lift_limit.
+        """The function describe returns what stands for a tensor in a key, such as its Layout.
 
-        usual_tensor is the class that most tensors will have, which is recognised faster than the others.
+        An integer whose magnitude exceeds lift_limit is never lifted, and so stays in the key. usual_tensor is the
+        class that most tensors will have, which is recognised faster than the others.
         """
         self._usual_tensor = usual_tensor
         self._describe = describe
@@ -85,6 +90,7 @@ class CallEncoder:
         return tuple(key), tensors, scalars
 
     def _add(self, items: Iterable[Any], lifts: bool, key: list[Any], tensors: list[Any], scalars: list[float]) -> None:
+        """Appends arguments to a key, and collects their tensors and lifted numbers. A list's numbers stay unlifted."""
         describe = self._describe
         for x in items:
             kind = type(x)
@@ -201,7 +207,10 @@ class Signature:
         return flat
 
     def nest(self, flat: Sequence[Any], tensors: Sequence[Tensor]) -> Any:
-        """Is the inverse of flatten. The tensors are the call's operands, which a call in place returns."""
+        """Arranges the items of created as the operator returns them, which undoes flatten.
+
+        The tensors are the call's operands, which a call in place returns.
+        """
         if self.returned == [None] and type(self.results) is Layout:
             return flat[0]
         remaining = iter(flat)

@@ -155,6 +155,7 @@ class Snapshot:
         return self._differing[other]
 
     def _visit(self, path: Path, x: Any, in_optimizer: bool) -> None:
+        """Records the object at a path and all that it leads to. A mutable object is entered only at its first path."""
         if type(x) in PRIMITIVES or isinstance(x, np.generic):
             self.leaves[path] = x if type(x) in PRIMITIVES else x.item()
             return
@@ -198,12 +199,13 @@ def _save(x: Any, found: dict[str, Any]) -> _Saved:
 
 
 def _all_members(x: Any) -> dict[str, Any]:
-    """Is like members, but also lists a container that has outgrown the limit since its snapshot."""
+    """Returns an object's members by their labels, even for a container that has outgrown the limit of members."""
     found = members(x)
     return {f"[{i}]": item for i, item in enumerate(x)} if found is None else found
 
 
 def _restore(objects: list[_Saved], contents: list[tuple[Any, Any]]) -> None:
+    """Gives the objects that have changed their saved members back, and copies saved contents back in place."""
     for saved in filter(_has_changed, objects):
         if isinstance(saved.target, dict):
             saved.target.clear()

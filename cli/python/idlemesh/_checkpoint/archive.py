@@ -57,6 +57,7 @@ def _write_run(archive: zipfile.ZipFile, checkpoint: Checkpoint, names: list[str
 
 
 def read(path: Path) -> Checkpoint:
+    """Returns the checkpoint in a file of Run.save. It refuses a compressed archive, which could exhaust the memory."""
     if not path.is_file():
         raise NotFound(f"there is no file {path}; pass a run's ID, or a file that run.save has written")
     try:

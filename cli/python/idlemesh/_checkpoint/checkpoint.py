@@ -131,6 +131,7 @@ class History:
     """A journal that has come back from the mesh."""
 
     def __init__(self, encoded: bytes, expected_hash: str) -> None:
+        """Decodes a compressed journal, and raises VerificationFailed unless it has the expected hash."""
         if hash_of(encoded) != expected_hash:
             raise VerificationFailed(
                 "the provider has returned another journal than the run's; ask for: meshctl job check"

@@ -130,6 +130,10 @@ def kept_checkpoint(status: JobStatus, name: str, is_whole: bool) -> Checkpoint:
 
 
 def _checkpoint(status: JobStatus, name: str, is_whole: bool) -> Checkpoint:
+    """Downloads the checkpoint that a job has kept under a name, or its latest if the name is empty.
+
+    Unless is_whole is set, large tensors may be downloaded only when they are read.
+    """
     job, labels = status["job"], status.get("labels") or {}
     if not labels and not status.get("name"):
         raise InvalidInput(f"{job} has been erased, as after its retention or a load with no_retention; see run.save")

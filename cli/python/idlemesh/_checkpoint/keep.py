@@ -30,6 +30,7 @@ class Keeping:
             self._add(item, epochs)
 
     def _add(self, item: Any, epochs: int) -> None:
+        """Adds one item of the argument keep, for a run with the given number of epochs."""
         mode, _, metric = str(item).strip().partition(" ")
         if isinstance(item, numbers.Integral) and not isinstance(item, bool) and 1 <= int(item) <= epochs:
             self._epochs.add(int(item))

@@ -51,6 +51,7 @@ def load_run(status: JobStatus, model: Any, optimizer: Any, scheduler: Any) -> d
 
 
 def _load_variables(variables: Mapping[str, torch.Tensor], model: Any, optimizer: Any, steps: int) -> None:
+    """Copies a run's variables into the model and the optimizer. It checks all shapes before it changes anything."""
     if not variables or model is None:
         raise InvalidInput("the job has no trained state" if model else "the run needs its model to be picked up")
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}

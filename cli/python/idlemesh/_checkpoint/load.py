@@ -129,6 +129,10 @@ class Loader:
             self._match(name, checkpoint.header.originals[name])
 
     def _match(self, name: str, path: Path) -> None:
+        """Pairs a checkpoint's variable with the user's tensor at its path, if that exists and has the same shape.
+
+        It raises an error if the provider has not returned the variable, or if the model does not fit it.
+        """
         checkpoint, target = self._checkpoint, self._originals[name]
         is_gradient = path[-1] == ".grad"
         if is_below(path, self._spared) or is_gradient and name not in checkpoint.tensors:

@@ -116,6 +116,7 @@ class _Connection:
         return reply
 
     def _read(self) -> None:
+        """Delivers replies until the pipe fails or ends, and then fails every call that has none."""
         try:
             self.greeting.set_result(json.loads(self.pipe.receive()))
             while True:

@@ -93,7 +93,10 @@ def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) 
 
 
 def _submit(args: tuple[str, ...], failure: type[Error]) -> tuple[str, str]:
-    """Is like run, but shows the progress of the inputs, which can take hours."""
+    """Runs a command that submits a job, and returns its standard output and error.
+
+    It shows the progress of the inputs, which can take hours.
+    """
     with tempfile.TemporaryFile() as stdout, _start(args, subprocess.PIPE, stdout) as process:
         try:
             err = show_progress(process.stderr or ())

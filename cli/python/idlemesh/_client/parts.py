@@ -15,7 +15,7 @@ RESUMES_LABEL = "idlemesh.resumes"  # This label holds the ID of the job from wh
 
 
 class Part(NamedTuple):
-    """The content of PART_LABEL."""
+    """The place of one job in a streamed run, as its label PART_LABEL states it."""
 
     number: int
     previous: str
@@ -36,6 +36,7 @@ class Part(NamedTuple):
 
 
 def part_of(status: JobStatus) -> Part | None:
+    """Returns a job's place in its streamed run, or None if it has no such label."""
     label = (status.get("labels") or {}).get(PART_LABEL)
     return None if label is None else Part(*json.loads(label)[: len(Part._fields)])
 

@@ -124,6 +124,7 @@ class Comparison:
                 raise _Skipped(f"the iterator {name_of(path)} could not be set back afterwards")
 
     def _compare_at_some_size(self, graph: GraphModule, stacks_results: bool) -> None:
+        """Compares the call at its full size, or on a smaller batch if that would take too much memory or time."""
         try:
             require_memory(self.recording)
             if matmul_flop(self.recording) > _MAX_FLOP:
@@ -137,6 +138,10 @@ class Comparison:
         self._compare_smaller(reason)
 
     def _compare_smaller(self, reason: str) -> None:
+        """Records the call again on a smaller batch, and compares that.
+
+        If it cannot, it raises _Skipped with the reason why the full size was not compared.
+        """
         self.before.restore()
         self.random.restore()
         # A separate State keeps these recordings from adding variables to the run's own.
@@ -258,6 +263,7 @@ class Comparison:
             self.before.restore()
 
     def _interpret(self, graph: GraphModule, stacks_results: bool) -> Outcome:
+        """Runs a graph on this machine, and returns its results and the variables' new values by their names."""
         inputs = []
         for x in graph_inputs(self.recording, NO_SLOTS):
             if x.source == "variable":

@@ -55,6 +55,7 @@ def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.
 
 
 def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
+    """Returns a recording as a graph without using the cache. The function lower describes the graph's results."""
     inputs = graph_inputs(recording, slots)
 
     def function(*tensors: torch.Tensor) -> list[Any]:
@@ -125,6 +126,7 @@ class _Replay:
         return self._selected[slot]
 
     def _call(self, call: Call) -> Any:
+        """Makes one recorded call. If one of its numbers varies, it uses a formula that takes a tensor instead."""
         templates = (*call.args, *(template for _, template in call.kwargs))
         scalars = [template[1] for template in templates if type(template) is tuple and template[0] == SCALAR]
         if not any(index in self._scalar_slots for index in scalars):

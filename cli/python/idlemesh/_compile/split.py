@@ -181,6 +181,7 @@ class _Splitter:
         self._propagate()
 
     def _propagate(self) -> None:
+        """Finds for each tensor whether it depends on a rank's batch, on a changed buffer or on the mean gradients."""
         whole, flow, sources = self._whole, self._flow, self._sources
         modules = self._state.view.snapshot.instances(torch.nn.Module)
         names = {self._state.name_of(buffer) for _, module in modules for buffer in module.buffers(recurse=False)}
@@ -227,6 +228,7 @@ class _Splitter:
         return _Part(self._flow.calls_for(tensors), tuple(results), tuple(assigned))
 
     def split(self, optimizer_calls: Collection[int]) -> Split:
+        """Returns the calls of each rank and those of the update, or refuses a step that cannot be divided so."""
         whole = self._whole
         buffers = dict.fromkeys(filter(self._follows_first, self._variables))
         late = [name for name, x in whole.results.items() if self._source_of(f"the metric {name}", x) & _Source.MEAN]

@@ -55,9 +55,10 @@ def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -
 
 
 def order_unchecked(graph: Graph) -> None:
-    """Is like order_updates for a graph without stacked results, whose values may be NaN as they may in PyTorch.
+    """Moves the updates of the state to the end of a graph without stacked results.
 
-    The graph's last input becomes one more result, because the node with the memory budget needs a reader.
+    Unlike order_updates, it checks no value, so values may be NaN as they may in PyTorch. The graph's last input
+    becomes one more result, because the node with the memory budget needs a reader.
     """
     output = graph.find_nodes(op="output")[0]
     _skip_copies(graph)

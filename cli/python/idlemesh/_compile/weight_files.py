@@ -104,6 +104,10 @@ class WeightFiles:
         return Reference(self._joinable.location, end, length)
 
     def _find(self, flat: torch.Tensor) -> _Place | None:
+        """Returns a place in the user's files that holds exactly these elements, or None.
+
+        Samples of the elements select the candidates, so that few tensors are compared in full.
+        """
         if not self._is_listed:
             self._is_listed = True
             for path in candidates(self._modules()):
@@ -117,6 +121,7 @@ class WeightFiles:
         return None
 
     def _list(self, path: Path) -> None:
+        """Indexes the tensors in a file by their numbers of elements, unless the file is known already."""
         real, hub = os.path.realpath(path), hub_file_of(path)
         if real in self._files or not real.isprintable():  # JSON cannot hold a name that is not Unicode.
             return

@@ -248,6 +248,7 @@ class Dispatcher:
             self._is_forward_open = self._has_backward = False
 
     def _handler_of(self, op: Any) -> Handler:
+        """Returns the function that handles all calls of an operator."""
         if op.__name__.startswith("_foreach_") and op.namespace == "aten":
             return self._for_each
         if op.namespace == "c10d":  # A process group returns a handle, and works on memory.

@@ -163,7 +163,7 @@ class Executor:
             self._fetch(missing, ahead, set(), is_within_step, is_provisional=False)
 
     def read_before_write(self, buffers: Sequence[Buffer], is_within_step: bool) -> None:
-        """Is like read, and also runs the queued calls that may read the buffers, before the client changes them."""
+        """Gives buffers their mirrors, and runs the queued calls that may read them, before the client changes them."""
         if self._outbox.is_dry_run and any(buffer.is_used for buffer in buffers):
             self.finish()
         self.read(buffers, is_within_step, is_before_backward=False)
@@ -449,9 +449,10 @@ class Executor:
 
 
 def _split(entries: Sequence[Entry], position: int | None) -> list[Sequence[Entry]]:
-    """Splits entries so that each call of the operator at a position is a part of its own.
+    """Splits entries so that each call of one operator is alone in its sequence.
 
-    The position is that of the call that could not be lowered. If it is unknown, the entries are halved.
+    The operator is that of the entry at the position, which could not be lowered. If the position is unknown, the
+    entries are halved.
     """
     if position is None:
         return [entries[: len(entries) // 2], entries[len(entries) // 2 :]]

@@ -226,6 +226,7 @@ class Functions(TorchFunctionMode):
         is_causal: bool = False,
         **options: Any,
     ) -> Any:
+        """Replaces scaled_dot_product_attention on the device, and first simplifies a boolean mask on the host."""
         is_host_mask = type(attn_mask) is Tensor and attn_mask.dtype is torch.bool and attn_mask.dim() >= 2
         if is_host_mask and not is_causal and fits(query, key, value, attn_mask, options.get("enable_gqa", False)):
             assert attn_mask is not None
@@ -237,7 +238,10 @@ class Functions(TorchFunctionMode):
         return result
 
     def _simplified(self, mask: Tensor, size: tuple[int, int]) -> tuple[Tensor | None, bool]:
-        """Is like _split_mask, but gives all layers that share a mask the same result, which is uploaded once."""
+        """Returns an equivalent mask, which is smaller if it can be, and whether attention is causal too.
+
+        All layers that share a mask get the same result of _split_mask, which is therefore uploaded once.
+        """
         last = self._mask
         if last is None or last.mask is not mask or last.size != size or not torch.equal(last.elements, mask):
             last = self._mask = _SimplifiedMask(mask, size, mask.clone(), _split_mask(mask, size))

@@ -129,6 +129,10 @@ class Graphs:
         return cached
 
     def _find(self, cached: _FormGraphs, segment: Segment) -> tuple[Graph | Refused, Point]:
+        """Returns the graph for a segment, compiling it if need be, and the lengths at which the graph must run.
+
+        The lengths are empty for a graph that serves only this segment's sizes.
+        """
         integers, key = segment.integers, segment.digest
         if key in cached.exact:
             return cached.exact[key], ()
@@ -158,6 +162,7 @@ class Graphs:
         return True
 
     def _compile(self, segment: Segment, recording: Recording, slots: Slots) -> Graph | Refused:
+        """Returns a graph for exactly this segment's sizes, or Refused if the segment cannot be lowered."""
         _announce(recording)
         encoder = _Encoder(recording, slots)
         with collecting_rarely():
@@ -190,6 +195,8 @@ class Graphs:
         return None
 
     def _merge(self, recording: Recording, slots: Slots, pattern: Pattern, box: Box) -> Graph:
+        """Returns one graph for all lengths in a box, whose nodes compute their sizes from the lengths by formulas."""
+
         def lower_at(point: Point) -> GraphModule:
             lowered = lower(pattern.template.resize(recording, point), slots, stacks_results=False)
             order_unchecked(lowered.graph)

@@ -10,7 +10,7 @@ def is_shared(tensor: torch.Tensor) -> bool:
 
 
 def have_same_bytes(a: torch.Tensor, b: torch.Tensor) -> bool:
-    """Is like torch.equal, but NaN equals itself, and the sign of a zero counts."""
+    """Reports whether two tensors have the same type, shape and bits, so NaN equals itself but 0.0 is not -0.0."""
     if a.dtype is not b.dtype or not a.is_floating_point():
         return a.dtype is b.dtype and torch.equal(a, b)
     integers = {1: torch.int8, 2: torch.int16, 4: torch.int32, 8: torch.int64}[a.element_size()]

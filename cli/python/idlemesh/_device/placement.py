@@ -107,7 +107,7 @@ class Placement:
         self._bring_back(None)
 
     def bring_back_some(self, tensors: Iterable[DeviceTensor]) -> None:
-        """Is like bring_back for some tensors and their views."""
+        """Turns some tensors on the mesh into ordinary ones, along with all that share their buffers."""
         buffers = {tensor._value.buffer for tensor in tensors}
         if buffers:
             self._dispatcher.flush()  # A queued call may have yet to upload the memory that the script now gets.

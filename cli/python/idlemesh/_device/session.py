@@ -152,6 +152,7 @@ class Session:
         return module
 
     def _call_module(self, call: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
+        """Calls a module. An outermost call may first move it to the device, and counts as a model call there."""
         dispatcher = self._dispatcher
         if dispatcher.model_depth:
             return call(module, *args, **kwargs)

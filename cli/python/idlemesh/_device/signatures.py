@@ -69,6 +69,7 @@ class DeviceSignature(Signature):
         self.checksum = _hash((form, integers))
 
     def _choose_route(self, mode: FakeTensorMode, has_reinterpreted: bool) -> Route:
+        """Decides where the calls with this signature run. It also sets results, if their layouts can be inferred."""
         if self.returns_elements:
             return Route.READ
         try:

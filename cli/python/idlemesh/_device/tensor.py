@@ -27,7 +27,7 @@ class Backend(Protocol):
         """Waits for a tensor, and returns a view of its buffer's mirror, which the caller must not change."""
 
     def lend(self, tensor: "DeviceTensor") -> torch.Tensor:
-        """Is like read, but later writes to the result reach the tensor, and writes to the tensor reach the result."""
+        """Waits for a tensor, and returns a tensor on the host such that later writes to either reach the other."""
 
     def move(self, tensor: torch.Tensor) -> "DeviceTensor":
         """Returns a tensor on the device that takes over the memory of one on the host."""

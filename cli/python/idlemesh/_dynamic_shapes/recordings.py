@@ -229,7 +229,7 @@ class DynamicRecording:
         return len(self._failed) - failures
 
     def verify(self, point: Point, batch: Batch, probe: Probe) -> None:
-        """Is like extend, but probes only the point itself."""
+        """Probes exactly one point, and notes whether the pattern holds there. Unlike extend, it looks no further."""
         self._probe(point, batch, probe)
 
     def drop_guards(self) -> bool:
@@ -264,6 +264,10 @@ class DynamicRecording:
         return tuple(longer)
 
     def _probe(self, point: Point, batch: Batch, probe: Probe) -> None:
+        """Records the step at a point, and notes whether the pattern predicts that recording.
+
+        It does nothing for a point beyond one that has failed.
+        """
         if self._is_beyond_failure(point):
             return
         guards: list[Guard] = []
@@ -352,10 +356,14 @@ class DynamicRecordings:
         return self._specializations[sizes]
 
     def found(self, sizes: Sizes) -> Specialization | None:
-        """Is like find, but makes no probe."""
+        """Returns what find has returned for these sizes, or None if it has not seen them. It makes no probe."""
         return self._specializations.get(sizes)
 
     def _search(self, sizes: Sizes, batch: Batch, probe: Probe) -> Specialization | None:
+        """Returns a dynamic recording that covers some sizes, with their point, or None.
+
+        If none covers them yet, it probes to extend one, unless too many probes have failed.
+        """
         points = ((dynamic, dynamic.pattern.axes.point_of(sizes)) for dynamic in self._dynamic)
         candidates = [Specialization(dynamic, point) for dynamic, point in points if point is not None]
         for specialization in candidates:

@@ -162,6 +162,7 @@ class _Merger:
         return Encoded(first + nodes, graphs[0].results)
 
     def _merge_node(self, alike: Sequence[onnx.Node]) -> onnx.Node:
+        """Merges the versions of one node at all points. Its integers that differ are read from the tensor of sizes."""
         first = alike[0]
         if all(node == first for node in alike[1:]):
             return first

@@ -320,7 +320,10 @@ class Initializers:
         return self._add(name, array, type_number(array.dtype))
 
     def add_tensor(self, name: str, tensor: Any) -> str:
-        """Is like add for a tensor of PyTorch. A large one keeps a 16-bit floating-point type."""
+        """Adds a tensor of PyTorch unless there is a constant with this name, and returns the name.
+
+        A large tensor keeps a 16-bit floating-point type.
+        """
         if name in self.tensors:
             return name
         if tensor.numel() < _MIN_16_BIT_ELEMENTS:

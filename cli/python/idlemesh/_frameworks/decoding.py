@@ -97,6 +97,10 @@ class _Loop:
         self._record(state)
 
     def run(self) -> Tensor:
+        """Decodes until all rows have ended or the length is reached, and returns the tokens with the prompt.
+
+        It looks for the end only after several tokens, because each look waits for the device.
+        """
         start, count = self._request.prompt.shape[1], self._inputs.count
         done = 1  # The prefill has chosen the first token.
         while done < count:
@@ -115,6 +119,7 @@ class _Loop:
         return step._replace(mask=step.mask[:, : self._capacity])
 
     def _record(self, state: Decoding) -> None:
+        """Adopts a state, and prepares the decoding step that will be repeated for that state's shapes."""
         self._state = state
         if self._inputs.count == 1:
             return

@@ -38,6 +38,7 @@ class Driver:
         return Link(self.attachment.options, self.attachment.precision, self._resume, usage)
 
     def open(self) -> None:
+        """Opens a session, and patches the libraries so that the script takes the mesh for a local GPU."""
         from .._device.session import Session
         from . import local_gpu
 
@@ -121,7 +122,7 @@ class Driver:
             say(f"idlemesh: {text}")
 
     def use_int8(self) -> None:
-        """Switches the run to int8, in place of a model in 4 or 8 bits. That is possible only before the first job."""
+        """Switches the run to int8, in place of a model in 4 or 8 bits. After a job in float32, it only notifies."""
         attachment = self.attachment
         if attachment.jobs and attachment.precision != "int8":
             self.notify("the model is not quantized, because the run has begun in float32; pass --precision int8")
@@ -133,6 +134,7 @@ class Driver:
         self.notify("the model in 4 or 8 bits runs in the mesh's int8, which stores frozen weights in 8 bits")
 
     def _report(self, quote: Quote) -> None:
+        """Prints a quote, scaled to the remaining training steps if they are known. A dry run then exits."""
         attachment = self.attachment
         is_training = attachment._sessions[-1].backward_passes > 0
         steps = self._steps_left() if is_training and self._steps_left is not None else None

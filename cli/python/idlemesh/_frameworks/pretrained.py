@@ -22,6 +22,7 @@ class Loading:
         self._in_int8 = weakref.WeakSet[Any]()  # The script believes these models to be quantized.
 
     def patch_models(self, module: Any) -> None:
+        """Replaces flash attention in a module of transformers, and makes from_pretrained load plain local models."""
         from . import flash_attention
 
         flash_attention.replace_in(module)

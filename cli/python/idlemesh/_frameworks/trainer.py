@@ -72,6 +72,7 @@ def connect(driver: Driver, trainer: Any) -> None:
 
 
 def _adapt_arguments(driver: Driver, arguments: Any) -> None:
+    """Turns off the TrainingArguments that suit only a local GPU, and refuses those for several GPUs."""
     for name in _FOR_SEVERAL_GPUS:
         if getattr(arguments, name, None):
             raise Unsupported(f"the mesh cannot honour {name}: leave it out")
@@ -88,6 +89,7 @@ def _adapt_arguments(driver: Driver, arguments: Any) -> None:
 
 
 def _adapt_optimizer(driver: Driver, trainer: Any) -> None:
+    """Replaces an optimizer that needs a local GPU with a plain one of the same family, or raises Unsupported."""
     arguments = trainer.args
     name = getattr(arguments.optim, "value", arguments.optim)
     is_given = trainer.optimizer is not None or trainer.optimizer_cls_and_kwargs is not None

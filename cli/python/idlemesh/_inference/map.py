@@ -122,6 +122,7 @@ def _parts(convert: Callable[[Path], Model], batches: Iterator[Any], directory: 
 
 
 def _converter(model: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool) -> Model:
+    """Returns the Model that converts between this kind of model's batches and results, and a job's files."""
     if isinstance(model, ModelFactory):
         return model.create(directory, compare, precision, trace_every_step)
     if isinstance(model, (str, os.PathLike)):

@@ -82,6 +82,7 @@ class ModuleExport:
         self._inputs: list[str]
 
     def write(self, examples: Sequence[Any]) -> None:
+        """Traces the module at the lengths that the examples suggest, and saves the graph with its weights."""
         batches = [Batch.of(example) for example in examples]
         if not batches or not batches[0].tensors or len({batch.kind() for batch in batches}) > 1:
             raise InvalidInput("a module needs an example of its inputs, and several must differ only in their sizes")
@@ -103,6 +104,7 @@ class ModuleExport:
         return results
 
     def _record(self, batch: Batch, mode: Callable[[Recorder], Guarding] | None = None) -> Example:
+        """Records the module's call on a batch, and undoes its changes. The mode notes the call's tests on sizes."""
         self._bar.update()
         with self._state.undoing():
             recorder = self._tracer.new_recorder()
@@ -125,6 +127,10 @@ class ModuleExport:
             return None
 
     def _check_example(self) -> tuple[Recording, Structure]:
+        """Records the first example, and returns the recording and the structure of its result.
+
+        It refuses a module that draws random numbers, and compares the graph with eager PyTorch if that is wanted.
+        """
         state = self._state
         before, random = state.backup(), state.random_state()
         recording = self._record(self._batch).recording
@@ -320,7 +326,7 @@ def _farthest(start: Sequence[int], axis: int, limit: int, holds: Callable[[Poin
 
 
 def _unbroken(start: Point, axis: int, limit: int, holds: Callable[[Point], bool]) -> int:
-    """Is like _farthest, but tries every value."""
+    """Finds how far one coordinate can move towards a limit while a condition holds, by trying every value."""
     step = 1 if limit > start[axis] else -1
     failing = (n for n in range(start[axis], limit + step, step) if not holds(_with(start, axis, n)))
     return next(failing, limit + step) - step

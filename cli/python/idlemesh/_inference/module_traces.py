@@ -123,6 +123,7 @@ class ModuleTraces(Generic[T]):
     def _record(
         self, frame: Frame, looked_up: Guards, record: Record, convert: Callable[[Recorded], T]
     ) -> Trace[_Graph, None]:
+        """Records a call, and adds its trace to the cache. It converts the recording only if that is not known yet."""
         recorded = record(frame.batch)
         recording, contents = recorded.recording, recorded.contents()
         guards = self._cache.guards_of(looked_up, recording)
@@ -169,6 +170,7 @@ class ModuleTraces(Generic[T]):
 
     @contextmanager
     def _returned_to(self, version: _Version) -> Iterator[None]:
+        """Gives the module's objects the members of an earlier version for the duration of the context."""
         if version.snapshot.is_current():
             yield
             return

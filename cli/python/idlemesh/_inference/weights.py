@@ -88,6 +88,7 @@ class Weights:
         return replace(recording, inputs=inputs)
 
     def _name(self, variable: Variable) -> str:
+        """Registers a variable for a weight's present value, and returns its name. Equal values share a name."""
         (tensor,) = variable.originals or []
         latest = self._latest.get(variable.name)
         if latest and latest.stamp.tensor is tensor and latest.stamp.is_current() and not self._reads_all:

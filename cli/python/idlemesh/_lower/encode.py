@@ -41,6 +41,7 @@ class _Encoder:
         self.streams = itertools.count()  # Only random operators count, so their numbers do not depend on fusion.
 
     def encode(self, inputs: Sequence[str]) -> Encoded:
+        """Encodes the graph's live nodes, given the names of its inputs. Chains of elementwise nodes are fused."""
         self.names.update(zip(self.graph.graph.find_nodes(op="placeholder"), inputs, strict=True))
         nodes = [node for node in self.graph.graph.nodes if node in self.live]
         programs, absorbed = fuse(nodes)
@@ -61,6 +62,7 @@ class _Encoder:
         return self.out
 
     def call(self, node: Node) -> None:
+        """Appends the ONNX node for one ATen call, with tensors and scalars as inputs and the rest as attributes."""
         op: Any = node.target
         result = _first_result(node)
         name = self.names[node] = self.prefix + node.name

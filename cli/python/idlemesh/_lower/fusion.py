@@ -32,6 +32,7 @@ def _scaled(operand: Any, factor: Any) -> list[Any]:
 
 
 def _formula(name: str, args: dict[str, Any]) -> list[Any] | None:
+    """Returns an elementwise call as operands and operations in postfix order, or None if it has no such form."""
     x = args.get("self")
     if name in _UNARY:
         return [x, name]

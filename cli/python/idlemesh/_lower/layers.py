@@ -125,6 +125,10 @@ class _Rewriter(Rewriter):
                 self._share_heads(nodes, shared)
 
     def _share_heads(self, nodes: Sequence[Node], shared: dict[int, Any]) -> None:
+        """Gives the nodes of one attention the unrepeated keys and values, and drops the sums over their gradients.
+
+        It changes nothing unless each of those gradients is summed over the repeats.
+        """
         backward = [node for node in nodes if node.target is ATTENTION_BACKWARD]
         items: list[Any] = [item for node in backward for item in node.users if item.args[1] in shared]
         sums: list[Any] = [_sum_over_repeats(item, shared[item.args[1]]) for item in items]

@@ -161,6 +161,7 @@ class Lowering(TorchDispatchMode):
             self._stack.pop()
 
     def _lower(self, op: Any, args: Sequence[Any], kwargs: Kwargs) -> Any:
+        """Lowers one call on fake tensors as a view, a decomposition, a change in place or a computation."""
         name = name_of(op)
         if name in VIEWS:
             result = op(*args, **kwargs)
@@ -277,6 +278,7 @@ class Lowering(TorchDispatchMode):
         return self._define(results, node)
 
     def _record(self, op: Any, args: Sequence[Any], kwargs: Kwargs, results: Any) -> Any:
+        """Adds the nodes that compute a call's fake results, from a decomposition or as an operator of the runner."""
         check_call(op, [*args, *kwargs.values(), results])
         is_empty = op.namespace != "idlemesh" and not any(result.numel() for result in tensors_in(results))
         parts = results if is_empty else self._decomposed(op, args, kwargs)

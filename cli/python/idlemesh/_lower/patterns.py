@@ -56,6 +56,11 @@ def match(pattern: Any, node: Any) -> Bindings | None:
 
 
 def _matches(pattern: Any, argument: Any, found: Bindings) -> Iterator[Bindings]:
+    """Yields the bindings that extend found, one for each way in which an argument matches a pattern.
+
+    A string is a variable, a list matches item by item, a tuple is an operator with its arguments, and anything else is
+    a literal.
+    """
     argument = original(argument)
     if isinstance(pattern, str):
         if found.get(pattern, argument) is argument:
@@ -114,7 +119,7 @@ class Rewriter:
                         rule(node)
 
     def _cast(self, node: Node, dtype: torch.dtype) -> Node:
-        """Converts a node for the comparison with eager PyTorch. That is free in the runner."""
+        """Returns a node converted to a type, for the comparison with eager PyTorch. Casts are free in the runner."""
         spec = spec_of(node)
         return (
             node

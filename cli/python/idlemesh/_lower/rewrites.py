@@ -121,6 +121,10 @@ class _Rewriter:
         attention.update_arg(len(attention.args) + _CAUSAL, causal or attention.args[_CAUSAL])
 
     def _simplified(self, parts: list[Node], size: tuple[int, int]) -> tuple[Node | None, bool]:
+        """Returns the conjunction of some masks without the causal and all-true ones, and whether one was causal.
+
+        The conjunction is None if no mask remains.
+        """
         rest, causal = None, False
         for part in parts:
             value = static_value(part, self._constants)

@@ -64,6 +64,7 @@ def _static_ancestors(result: Node) -> set[Node] | None:
 
 
 def _call(op: Any, args: Any, kwargs: Any, spec: Any) -> Any:
+    """Computes a node on real tensors. Where it can, it leaves broadcast axes unexpanded to save memory."""
     packet = getattr(op, "overloadpacket", None)
     if packet in _VIEWS:
         with suppress(RuntimeError):  # The strides may not allow this view.

@@ -32,6 +32,7 @@ class FakeResults:
         self._known: dict[Hashable, tuple[Any, ...]] = {}
 
     def of(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Returns a call's results as fake tensors. Only a single plain result is cached."""
         try:
             key = op, _key(args), _key(list(kwargs.items()))
         except _Uncacheable:

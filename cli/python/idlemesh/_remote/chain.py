@@ -60,6 +60,7 @@ class ChainChannel:
         return replies
 
     def _run(self) -> Job:
+        """Runs the collected messages as a job, waits for it and counts its cost. A failed wait ends the job."""
         usage = self._submitter.usage
         if self._ended_at is not None:
             usage.idle_seconds += time.monotonic() - self._ended_at
@@ -74,6 +75,7 @@ class ChainChannel:
         return job
 
     def _download(self, job: Job) -> list[bytes]:
+        """Returns a job's replies, and raises VerificationFailed unless there is one for each message."""
         directory = Path(self._directory.name, "outputs")
         path = job._download(directory, latest=False, keep=True, include=[REPLIES_FILE]) / REPLIES_FILE
         data = path.read_bytes() if path.is_file() else b""

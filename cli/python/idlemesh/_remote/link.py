@@ -183,6 +183,10 @@ class Link:
         return self._execute(commands, stamp)
 
     def _execute(self, commands: Sequence[Command], stamp: Stamp) -> dict[int, Array]:
+        """Sends commands to the service in as many messages as they need, and returns the tensors that they read.
+
+        It archives those tensors on this machine if the service has not journaled its reply.
+        """
         if self._channel is None:
             self._channel = self._open(commands, {})
         values = Values()

@@ -74,6 +74,7 @@ def decode(data: bytes) -> Reply:
 
 
 def records_in(data: memoryview) -> Iterator[Record]:
+    """Yields the records in a reply, each with a range of one tensor's elements, which share the memory of data."""
     position = 0
     while position < len(data):
         _require(position + RECORD_HEADER.size <= len(data))

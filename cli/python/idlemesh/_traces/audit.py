@@ -81,6 +81,7 @@ class Auditor:
             self._check(baseline)
 
     def _check(self, baseline: Baseline) -> None:
+        """Records a reused trace's call again, and raises Unsupported if it differs although its guards still hold."""
         first, last = self._unaudited.pop(baseline)
         if not baseline.guards_hold():
             # A guarded value has changed since. The guard has handled that at the right call, and a retrace would

@@ -54,7 +54,10 @@ class Groups:
         self._updates: dict[tuple[Variant, Point], _Update] = {}
 
     def take(self, phase: Phase, function: Function, batch: Batch, seed: int) -> tuple[Step | None, dict[Path, Leaf]]:
-        """Is like Steps.take. A training batch joins the current group, and an update ends that group."""
+        """Takes one step, and returns it with the changes to the objects, as Steps.take does.
+
+        A training batch joins the current group, and an update ends that group.
+        """
         if phase == "train":
             return self._add(batch, seed)
         if phase == "update":
@@ -67,6 +70,7 @@ class Groups:
         return step, changes
 
     def _add(self, batch: Batch, seed: int) -> tuple[Step, dict[Path, Leaf]]:
+        """Adds a batch to the current group, and returns its rank's step. The optimizers advance only in _end_group."""
         is_first = self._size == 0
         random = self._steps.state.random_state() if is_first else None
         step, changes = self._steps.preview(self._step, batch, seed)
@@ -82,6 +86,7 @@ class Groups:
         return replace(step, variant=self._rank_variants[key], rows=[]), changes
 
     def _end_group(self) -> tuple[Step, dict[Path, Leaf]]:
+        """Returns the group's update. It takes the first batch's step again, this time keeping its effects."""
         first, random = self._first, self._steps.state.random_state()
         first.random.restore()
         try:

@@ -161,6 +161,7 @@ class Schedule:
         return item.argument[0] if item.function == self._accumulate else item.argument
 
     def _take(self, item: _Item, job: TrainingJob | None) -> None:
+        """Takes an item's step, adds it to the job if there is one, and journals its changes to the objects."""
         batch, journal = Batch.of(item.argument, is_readable=True), self.steps.journal
         seed = zlib.crc32(f"{self.seed} {self._stream}".encode())
         step, changes = self._take_step(item.phase, item.function, batch, seed)
@@ -178,6 +179,7 @@ class Schedule:
             self._changes = {}
 
     def _count(self, item: _Item, step: Step, batch: Batch) -> None:
+        """Advances the counters by one sample, and folds its batch and its trace into the run's checksums."""
         self.samples += 1
         self.trained += item.phase == "train"
         self._batches += item.phase in ("train", "validation")
@@ -202,6 +204,7 @@ class Schedule:
         return {(POSITION, name): new for name, old, new in zip(Position._fields, before, self.position) if old != new}
 
     def _all_items(self) -> Iterator[_Item]:
+        """Yields the calls of all epochs in their order: training, validation, and then after_epoch."""
         loop = self._loop
         for epoch in range(1, loop.epochs + 1):
             first, before = self.samples, self.trained

@@ -247,6 +247,7 @@ class TrainingJob:
     def _remaining_inputs(
         self, uses: Mapping[Use, Use], slots: Mapping[Variant, Slots], seed: int
     ) -> Iterator[dict[str, Array]]:
+        """Yields each sample's inputs besides its batch: the choice of its graph and seed, and its varying numbers."""
         has_values = any(own.size for own in slots.values())
         with progress_bar(True, desc="writing", total=len(self.samples), unit="step", leave=False) as bar:
             for stream, (use, values) in zip(self._streams, self._uses):
@@ -259,6 +260,7 @@ class TrainingJob:
                 bar.update()
 
     def _declare(self, variable: Variable, initial: StateFile | torch.Tensor | None) -> None:
+        """Declares a variable whose initial value is in an earlier job's file, is a tensor, or else is zero."""
         saved_as = self._saved_name(variable)
         if isinstance(initial, StateFile):
             dtype = to_numpy(torch.empty(0, dtype=variable.dtype)).dtype

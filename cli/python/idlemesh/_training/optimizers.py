@@ -324,6 +324,10 @@ class Optimizers:
             step.obstacle = Cause(text, here())
 
     def _attribute(self, path: Path, name: str, value: Any) -> Any:
+        """Returns what the user's step gets for an attribute of an optimizer or a scheduler.
+
+        The methods step and zero_grad are intercepted. Using another attribute keeps the step from being replayed.
+        """
         if self._depth or name.startswith("__") and name != "__dict__":
             return value
         if name == "zero_grad":
@@ -373,6 +377,7 @@ class Optimizers:
         step.optimizer_calls.update(range(first, len(recorder.recording.calls)))
 
     def _traced_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Records an optimizer's own step as ordinary calls, and notes which scalars belong to it."""
         (recorder, step), optimizer = self._active, self._optimizers[path]
         first_scalar, first_read = len(recorder.recording.scalars), len(recorder.recording.reads)
         with self._inside():
@@ -400,6 +405,7 @@ class Optimizers:
         return result
 
     def _fused_step(self, path: Path, closure: Callable[[], Any] | None = None) -> Any:
+        """Replaces the step of an optimizer that has a kernel. Its hyperparameters become inputs of the graph."""
         with torch.enable_grad():
             loss = None if closure is None else closure()
         (recorder, step), fused = self._active, self._fused[path]
@@ -424,6 +430,7 @@ class Optimizers:
         return rows
 
     def _update(self, path: Path, index: int, bucket: Bucket, rows: list[Any]) -> None:
+        """Records the fused update of one parameter. The optimizer's state for it becomes a variable on the mesh."""
         (recorder, step), fused = self._active, self._fused[path]
         parameter = fused.parameters[index]
         self._updated.add(id(parameter))

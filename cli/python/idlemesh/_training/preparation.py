@@ -244,6 +244,7 @@ class Preparation:
         job.save(self.schedule.steps.journal.encode(header.encode()))
 
     def _header(self, job: TrainingJob, saved: Sequence[Variable]) -> Header:
+        """Returns the header of a job's journal, which says what the saved variables are and where they belong."""
         variables, schedule, header = self._state.variables, self.schedule, self._start.header
         tensors = {v.name: v.originals[0] for v in variables.values() if v.originals and not v.is_stacked}
         changed = {variable.name: variable for variable in saved if variable.name in tensors}

@@ -150,6 +150,11 @@ class Run(Job):
         return self._status_from(self._job_status())
 
     def _status_from(self, status: JobStatus) -> JobStatus:
+        """Returns the status of the whole run, given that of its newest job.
+
+        A streamed run is a series of jobs, called parts. The label of each has the price of the earlier ones, which is
+        added here. Between two parts the run is paused, unless this process has stopped or cancelled it.
+        """
         part = part_of(status)
         if part is None:
             return status
@@ -277,6 +282,7 @@ class Run(Job):
         return status
 
     def _wait_for_parts(self, progress: bool, timeout: float | None) -> JobStatus:
+        """Waits for the run's jobs, submitting each next part of a streamed run, and returns the whole run's status."""
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         while True:
             if self._stream is not None:
@@ -371,6 +377,10 @@ class Run(Job):
         return checkpoint
 
     def _load(self, which: Which, status: JobStatus | None) -> None:
+        """Loads a checkpoint into the user's objects, and sets the metrics.
+
+        It then erases a job with no_retention that has ended, unless another part of the run has to follow it.
+        """
         check_torch()
         from .._checkpoint import legacy
 

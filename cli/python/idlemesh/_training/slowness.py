@@ -61,6 +61,8 @@ def read_of_batch(recording: Recording) -> Cause:
 
 
 def change_of(state: State, path: Path) -> Cause:
+    """Returns the cause of retracing for a value that keeps changing, with a way to find the line that changes it."""
+
     def detector() -> Callable[[], bool]:
         owner = find(state.roots, path[:-1]) if path[:-1] else None
 

@@ -236,6 +236,7 @@ class Steps:
     def _trace_of(
         self, phase: Phase, recorded: Recorded, batch: Batch, looked_up: Guards, outline: Outline, is_pure: bool
     ) -> StepTrace:
+        """Returns a recorded step as a trace, with the guards that allow its reuse and the variant that runs it."""
         recording, effects, fingerprint = recorded
         guards = self.traces.guards_of(looked_up, recording)
         if not effects.is_repeatable or recording.has_host_draws():

@@ -180,6 +180,10 @@ class Stream:
         return max(min(quota, disk, _MAX_BYTES), _MIN_BYTES)
 
     def _submit(self, job: TrainingJob, previous: str, spent: int, seconds: float) -> str:
+        """Submits a job as the run's next part, with what is left of its budget and time, and returns the job's ID.
+
+        previous is the ID of the part before it. spent and seconds are the earlier parts' microcredits and time.
+        """
         schedule = self._schedule
         part = Part(
             number=self._number,

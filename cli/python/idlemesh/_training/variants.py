@@ -97,6 +97,7 @@ class Variants:
         return self._add(phase, recording, optimizer_calls, pattern), point
 
     def _add(self, phase: Phase, recording: Recording, optimizer_calls: set[int], pattern: Pattern | None) -> Variant:
+        """Returns the variant for a pattern, or else for a recording's signature, and creates it if it is new."""
         key = phase, recording.signature() if pattern is None else pattern
         variant = self._variants.get(key)
         if variant is not None:

@@ -32,6 +32,10 @@ class _Enough(Exception):
 
 
 def _shrunk(arguments: Mapping[str, Any], has_encoder: bool) -> dict[str, Any]:
+    """Returns the arguments of generate for the first few rows of a batch, on the CPU.
+
+    A text is also cut to a few tokens, and its mask gets one position of padding.
+    """
     small = dict(arguments)
     is_text = not any(isinstance(x, Tensor) and x.is_floating_point() for x in arguments.values())
     for name, x in arguments.items():

@@ -64,6 +64,7 @@ class TracedGeneration:
         self._compared_capacity = 0
 
     def prepare(self, batch: Any) -> PreparedBatch:
+        """Returns a batch as a script of one prefill and its decoding steps, whose graphs it traces if need be."""
         arguments = arguments_of(self._model, batch, self._arguments)
         request = prepare(self._model, arguments)
         with torch.random.fork_rng(devices=[]), collecting_rarely():
@@ -125,6 +126,7 @@ class TracedGeneration:
         return self._traces.get((forward, choice), batch, record, functools.partial(self._add, len(flatten(data)[0])))
 
     def _record(self, forward: _Forward, request: Request, batch: Batch) -> Recorded:
+        """Records one step of generation, whose results are the new state's tensors and whether all rows have ended."""
         structures = []
 
         def step(arguments: Any) -> dict[str, torch.Tensor]:

@@ -187,6 +187,10 @@ def _is_ordinary(x: Any) -> bool:
 
 
 def convert(originals: Iterable[Any]) -> list[Processor]:
+    """Returns the equivalents of transformers' logits processors, or raises Unsupported.
+
+    A top-k that is directly followed by a top-p becomes one processor.
+    """
     processors: list[Processor] = []
     for original in originals:
         name = type(original).__name__

@@ -89,6 +89,7 @@ class StepGraphs:
         return len(program.variants) - 1
 
     def _read(self, name: str, vector: str, start: int, layout: Layout) -> list[onnx.Node]:
+        """Returns the nodes that cut a tensor with a layout out of a flat vector, from start on, and give it a name."""
         size = math.prod(layout.shape)
         ends = (self._program.constants.add(f"vector {n}", np.array([n], np.int64)) for n in (start, start + size))
         call = {"args": ["self"], "shape": list(layout.shape)}

@@ -175,6 +175,7 @@ class PipelineExport:
         return schedules
 
     def _trace(self, settings: _Settings) -> _Schedule:
+        """Traces the pipeline with some settings, and adds its steps to the program. Noise is left to each request."""
         noise: list[int] = []
 
         def adapt(pipeline: Any, glue: GlueRecorder) -> None:
@@ -215,6 +216,7 @@ class PipelineExport:
             raise Unsupported(CHANGED_PROMPT)
 
     def _write_scripts(self, schedules: Sequence[_Schedule]) -> list[dict[str, Any]]:
+        """Writes the schedules to scripts.npy and their constants to data.npy, and returns a description of each."""
         constants, scripts = Pool(np.float32), Pool(np.int64)
         for schedule in schedules:  # The data of a request follows all constants, so those are placed first.
             encode_script(schedule.steps, _Placement(schedule, self._texts, constants).place)

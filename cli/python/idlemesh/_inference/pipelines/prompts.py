@@ -102,6 +102,7 @@ class _Tokenizer:
         return encoding
 
     def _row(self, kind: str, text: str, encoded: torch.Tensor, options: Mapping[str, Any]) -> torch.Tensor:
+        """Returns a placeholder that each request fills with its tokens or its mask, or encoded for a fixed text."""
         markers = _markers_in(text)
         if not markers:
             return encoded

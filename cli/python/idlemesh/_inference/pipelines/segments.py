@@ -62,6 +62,7 @@ class Segment:
         self._constants: list[Piece] = []
 
     def add_call(self, index: int) -> None:
+        """Copies the glue's call with this index into the segment, and notes the tensors that it creates or changes."""
         call = self._glue.calls[index]
         schema = schema_of(call.op)
         args = tuple(map(self._renumber, call.args))
@@ -178,6 +179,7 @@ class _Cutter:
         return Register(role, index, layout.shape, layout.dtype)
 
     def steps(self) -> Iterator[Segment | NetworkStep]:
+        """Yields the segments and the networks' calls in their order, without those whose results nothing needs."""
         stored: dict[int, Register] = {}
         for position, members in enumerate(self._members):
             segment = Segment(self, stored)

@@ -91,6 +91,7 @@ class Pipeline:
             yield self._request(index, x)
 
     def _request(self, index: int, x: Any) -> Request:
+        """Preprocesses an input in a first pass, and collects the model's calls without making them."""
         pipeline = self._pipeline
         prepared: list[Any] = []
         calls: list[Call] = []
@@ -133,6 +134,7 @@ class Pipeline:
         return call
 
     def _finish(self, x: Any, prepared: list[Any], calls: list[Call], outputs: list[Any]) -> list[Any]:
+        """Returns an input's result from a second pass, in which the mesh's outputs stand in for the model."""
         items, answers = iter(prepared), list(zip(calls, outputs, strict=True))
 
         def answer(*_: Any, **__: Any) -> Any:

@@ -37,6 +37,7 @@ class Task:
         self._batcher: Batcher | None = None
 
     def batches(self) -> Iterator[Call]:
+        """Yields the model's batches. It groups the calls of a window of inputs, which it keeps for the results."""
         library, count = self._library, 0
         while inputs := list(itertools.islice(self._inputs, _WINDOW_BATCHES * library.batch_size)):
             requests = list(library.requests(inputs))

@@ -49,6 +49,8 @@ def adaptive_avg_pool(x: Any, size: Sizes) -> Any:
 
 
 def _register_average(axes: int) -> None:
+    """Registers the decompositions of average pooling over this many axes."""
+
     def taps(
         shape: Sizes,
         size: Sizes,
@@ -157,6 +159,8 @@ def max_pool3d_backward(gradient: Any, x: Any, *options: Any) -> Any:
 
 
 def _register_by_positions(axes: int) -> None:
+    """Registers the decompositions over this many axes that work with the positions of the maxima."""
+
     @decomposes(f"adaptive_max_pool{axes}d_backward", f"fractional_max_pool{axes}d_backward")
     def backward(gradient: Any, x: Any, *options: Any) -> Any:
         positions = options[-1]

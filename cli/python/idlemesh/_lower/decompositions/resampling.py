@@ -24,6 +24,7 @@ def per_axis(values: Sequence[int] | int, axes: int) -> list[int]:
 
 
 def _resample_axis(x: Any, axis: int, taps: Taps) -> Any:
+    """Returns x with each position along an axis computed as the weighted sum that its row of taps lists."""
     length, width = x.shape[axis], max(1, *map(len, taps))
     if taps == [[(i, 1.0)] for i in range(length)]:
         return x
@@ -120,6 +121,8 @@ def _antialiased(radius: int, old: int, new: int, align_corners: bool, scale: fl
 
 
 def _register_interpolation(name: str, method: Method) -> None:
+    """Registers the decompositions of an interpolation operator and of its gradient."""
+
     def taps(input_shape: Sequence[int], size: Sequence[int], options: Sequence[Any]) -> list[Taps]:
         align_corners, *scales = (False, *options) if "nearest" in name else options
         scales += [None] * len(size)
