@@ -47,6 +47,8 @@ func (t commands) jobCancelCommand() *cli.Command {
 		})}
 }
 
+// jobStop ends a job after its current step, so that it counts as a success, and prints the job. It refuses a running
+// job with --verify, because that check does not cover the outputs of a checkpoint.
 func (t commands) jobStop(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
 	id := info.Job.JobID()
 	if info.Ended == 0 && info.Terms.Check == record.CheckAll {

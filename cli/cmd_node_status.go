@@ -314,8 +314,9 @@ func (v nodeView) listing() wire.NodeInfo {
 	return wire.NodeInfo{}
 }
 
-// state is like offerState for the device with the given index, but knows more reasons why a device is not free: it is
-// recomputing a task, it owes a delivery, its slots are taken, or no tenant can pay its price.
+// state describes the device with the given index and, if it takes no task, says why. It adds four reasons to those of
+// offerState: the device is recomputing a task, the node owes a delivery, the slots are taken, or no tenant can pay the
+// price.
 func (v nodeView) state(o wire.Offer, index int) string {
 	for _, d := range v.Duties {
 		if o.State == "free" && d.TakesSlot() && slices.Contains(d.Devices, index) {

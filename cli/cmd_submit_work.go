@@ -105,6 +105,8 @@ type workMeter struct {
 	params record.Params
 }
 
+// run executes one task of the job locally, with args before the job's own arguments, and returns its metered usage. It
+// returns an error unless the task exits with status 0.
 func (m workMeter) run(ctx context.Context, shard int, args ...string) (sandbox.Usage, error) {
 	spec := m.spec
 	spec.Env = maps.Clone(spec.Env)

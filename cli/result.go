@@ -374,6 +374,8 @@ func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, err
 	return v, nil
 }
 
+// describeReceipt fills in the fields of v that come from the task's receipt and manifest. A task that was stopped
+// counts as a success, so its exit code is shown as 0.
 func (x taskOutcome) describeReceipt(v *taskView) {
 	r, by := x.Receipt.Value, x.Receipt.By()
 	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device,

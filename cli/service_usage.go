@@ -116,8 +116,8 @@ func (o outcome) serviceBasis() string {
 	return ledgerview.ForRent
 }
 
-// endsAtCheckpoint reports whether a job's outputs must come from its last checkpoints even without --latest. That is
-// so for a durable service that has reached its time limit, which has no other outputs.
+// endsAtCheckpoint reports whether a job's outputs must come from its last checkpoints even without --latest. A stopped
+// job has no other outputs, and neither has a durable service that has reached its time limit.
 func endsAtCheckpoint(info wire.JobInfo) bool {
 	return info.Stopped() || info.Terms.IsDurable() && info.Reason == record.Finished
 }

@@ -168,6 +168,7 @@ type resourcesView struct {
 	Problems  []wire.Problem
 }
 
+// resources returns the local node's resource use and health problems. The view is empty if the node cannot say.
 func (d *Dashboard) resources(r *http.Request) (any, error) {
 	var v resourcesView
 	// The part "now" reports a node that does not respond, and an older node reports no resources.

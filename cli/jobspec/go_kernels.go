@@ -17,7 +17,7 @@ import (
 const mapImport = "\x0bmesh_gpu_v1\x03map"
 
 // embedKernels adds the functions that are marked as kernels to a compiled module. A module that cannot run a kernel
-// costs only the search for mapImport. The arguments are those of compile.
+// costs only the search for mapImport. The args are the flags and files with which go build has compiled the module.
 func (b *goBuild) embedKernels(ctx context.Context, module []byte, args ...string) ([]byte, error) {
 	if !bytes.Contains(module, []byte(mapImport)) {
 		return module, nil

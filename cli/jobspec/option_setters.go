@@ -215,6 +215,8 @@ func setTimeout(d *Options, s Setting) error {
 	return err
 }
 
+// setOverflow sets Overflow from a duration or "never". A zero duration becomes a millisecond, because a zero Overflow
+// selects the default.
 func setOverflow(d *Options, s Setting) (err error) {
 	wait, err := humanize.ParseDuration(s.Text)
 	switch {

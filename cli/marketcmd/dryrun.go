@@ -109,7 +109,8 @@ func (t Commands) DryRunWork(
 	return t.DryRunPlan(ctx, c, cl, r, Plan{Survey: s, Work: work})
 }
 
-// DryRunPlan is like DryRun, and also prints what a plan knows. A refusal in the plan's forecast is not an error.
+// DryRunPlan prints the nodes that could run a job and their prices, along with the plan's estimates. If no node can
+// run the job, it returns the same error as a real submission. A refusal in the plan's forecast is not an error.
 func (t Commands) DryRunPlan(ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, p Plan) error {
 	m, err := readMarket(ctx, cl, r, p.Forecast)
 	if err != nil {

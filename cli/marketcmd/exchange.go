@@ -37,6 +37,7 @@ type poolSupply struct {
 	roundTrips []float64 // to the gateway, in seconds
 }
 
+// supplyOf counts the devices of the nodes whose offers fit the job once they are free, and lists their round trips.
 func supplyOf(ctx context.Context, cl *client.Client, offers []wire.NodeOffer) (s poolSupply, _ error) {
 	for node, err := range cl.Nodes(ctx) {
 		if err != nil {

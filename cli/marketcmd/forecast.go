@@ -55,6 +55,7 @@ type refusalView struct {
 	Code     string `json:"code,omitempty"`
 }
 
+// view returns the printed form of a plan's estimates, for a job with the given offers and number of tasks.
 func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 	v := forecastView{DeviceMemory: p.DeviceMemory, Duration: p.Work.duration(offers, shards)}
 	f := p.Forecast

@@ -57,8 +57,9 @@ func Language(dir string) string {
 	return ""
 }
 
-// Install is like Create, but also adds the SDK to a Go module, and updates the SDK of an existing project. An earlier
-// SDK may hold the user's edits, so it is moved to the directory that Install returns.
+// Install writes the SDK into dir, which may be empty, a Go module or an existing project of the same language. It adds
+// the template's files if dir has no code yet. An earlier SDK that differs may hold the user's edits, so it is moved to
+// the directory that Install returns.
 func Install(dir, language string) (previous string, _ error) {
 	tree, err := sdkOf(language)
 	if err != nil {

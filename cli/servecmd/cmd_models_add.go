@@ -217,6 +217,8 @@ func (t Commands) describe(
 	return e, err
 }
 
+// describeLanguageModel returns the catalogue entry for the language model at path. It first converts the model and its
+// adapter if they need it, which writes new files.
 func (t Commands) describeLanguageModel(
 	c *cli.Context, cat catalogue.Catalogue, source, path string, o addOptions, progress catalogue.Progress,
 ) (e catalogue.Entry, err error) {

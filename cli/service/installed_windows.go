@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/windows/registry"
 )
 
+// readDefinition returns the installed service's command line and environment from the registry.
 func (Service) readDefinition() (command, env []string, err error) {
 	key, err := registry.OpenKey(registry.LOCAL_MACHINE, `SYSTEM\CurrentControlSet\Services\`+Name, registry.READ)
 	if err != nil {

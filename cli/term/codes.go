@@ -35,7 +35,8 @@ func ErrorCode(err error) string {
 	return ""
 }
 
-// Notice is like State for a line that programs recognise by one of the codes of package message.
+// Notice prints a labelled status line to stderr. If Records is set, it prints a record with the code instead, by which
+// programs recognise the line. Package message lists the codes.
 func (t Terminal) Notice(code, label, text string) {
 	if t.Records {
 		fmt.Fprint(t.Err, message.Record{Code: code, Text: Clean(text)})

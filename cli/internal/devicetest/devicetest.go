@@ -125,6 +125,7 @@ func closePool(p *sandbox.Pool) {
 	_ = p.Run(ctx) // Run only closes a pool whose context has ended.
 }
 
+// finish adds the outcome of the current check to the report, and passes it to Config.Finished.
 func (t *tester) finish(found string, err error, took time.Duration) {
 	c := Check{Check: t.current, State: OK, Found: found, Seconds: took.Round(time.Millisecond).Seconds()}
 	if err != nil {

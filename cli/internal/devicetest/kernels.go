@@ -88,6 +88,7 @@ func (t *tester) ownKernels(ctx context.Context) (string, error) {
 // Other devices have no such concern.
 const loadTime, briefLoadTime = 2 * time.Minute, 2 * time.Second
 
+// load runs the load test, which looks for faults of memory and arithmetic, and describes what it has covered.
 func (t *tester) load(ctx context.Context) (string, error) {
 	if err := t.device.StopIdleWorkers(ctx); err != nil {
 		return "", err

@@ -20,6 +20,8 @@ func Redact(text string) string {
 	return redact(text, host, filepath.Dir(exe), os.TempDir(), home)
 }
 
+// redact replaces absolute paths, GPU UUIDs and the host's name in text with placeholders. It recognises paths below
+// dirs even if those directories' names contain spaces or punctuation.
 func redact(text, host string, dirs ...string) string {
 	for _, dir := range dirs {
 		if strings.ContainsAny(dir, ` "'()[],;`) { // The pattern of a path would end at these.

@@ -105,6 +105,8 @@ func openTable(text, column string) (best table, err error) {
 	return best, err
 }
 
+// tableItems returns one item for each row of a delimited table, with its text from the given column. A malformed row
+// becomes an item with an error, so that it does not fail the other rows.
 func tableItems(text, column string, notice Notice) (items []Item, err error) {
 	t, err := openTable(text, column)
 	if err != nil {

@@ -133,6 +133,8 @@ func (it Item) checked(raw string) Item {
 	return it
 }
 
+// jsonText returns the text in a line of JSON, which is a string or an object with the text in the given column. It
+// adds the object's other keys to unused, unless their values are null.
 func jsonText(line, column string, unused *lines.UnusedKeys) (string, error) {
 	if strings.HasPrefix(line, "[") {
 		return "", errors.New("it starts a JSON array; write one value on each line, as jq -c '.[]' does")

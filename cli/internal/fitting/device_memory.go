@@ -64,9 +64,9 @@ func ReservationFor(estimate uint64, offers []wire.NodeOffer) uint64 {
 	return estimate + min(margin, room)
 }
 
-// ReservationWithGrowth is like ReservationFor, and also reserves memory for expected growth, but leaves an eighth of
-// the largest GPU to other programs. The growth is only a guess, so it should not make the job wait for a completely
-// idle GPU.
+// ReservationWithGrowth returns the device memory to reserve for an estimate and its expected growth, which is at least
+// ReservationFor the estimate alone. The growth never claims the last eighth of the largest GPU, because it is only a
+// guess and should not make the job wait for a completely idle GPU.
 func ReservationWithGrowth(estimate, growth uint64, offers []wire.NodeOffer) uint64 {
 	largest := largestGPUOf(offers)
 	most := largest - largest/8

@@ -36,7 +36,8 @@ func PreviewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
 	return quantiles(count, shapes, sizes)
 }
 
-// PreviewOfScripts is like PreviewOf for a scripted model, of whose samples each has many steps.
+// PreviewOfScripts chooses the samples to meter for a scripted model, which runs many steps for each sample. It returns
+// nil if all should be metered. One sample suffices if all have the same shapes. PreviewOf describes shapes and sizes.
 func PreviewOfScripts(shapes []int, sizes map[int]int, tasks int) *Preview {
 	count := previewShapes
 	if len(sizes) == 1 {
@@ -52,6 +53,8 @@ func PreviewOfScripts(shapes []int, sizes map[int]int, tasks int) *Preview {
 // PreviewAt returns a preview of the samples at some positions.
 func PreviewAt(positions ...int) Preview { return Preview{positions: positions} }
 
+// quantiles chooses count samples, evenly spaced by size, with the largest first. It returns nil if the job has so few
+// samples that metering only those would save little.
 func quantiles(count int, shapes []int, sizes map[int]int) *Preview {
 	if len(shapes) <= previewSaving*count {
 		return nil

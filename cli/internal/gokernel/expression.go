@@ -61,7 +61,7 @@ func isLogical(e ast.Expr) bool {
 	return ok && (binary.Op == token.LAND || binary.Op == token.LOR)
 }
 
-// evaluateAll is like evaluate for an expression that may have any number of values.
+// evaluateAll emits the checks of an expression and returns all of its values, of which a call may have any number.
 func (t *translator) evaluateAll(e ast.Expr) []operand {
 	e = ast.Unparen(e)
 	if results, ok := t.frame.hoisted[e]; ok {
@@ -94,7 +94,7 @@ func operatorPos(e ast.Expr) token.Pos {
 // evaluate emits the checks of an expression whose calls have been hoisted, and returns its value or its variable.
 func (t *translator) evaluate(e ast.Expr) operand { return t.evaluateAll(e)[0] }
 
-// evaluateAs is like evaluate for a value that is assigned to the given type.
+// evaluateAs evaluates an expression and converts its value as an assignment to the given type would.
 func (t *translator) evaluateAs(e ast.Expr, typ types.Type) operand { return t.as(t.evaluate(e), typ) }
 
 func (t *translator) as(o operand, typ types.Type) operand {
@@ -173,6 +173,8 @@ func (t *translator) constantOf(typ types.Type, value goconstant.Value) operand 
 	return scalar(typ, constant(valueTypeOf(kindOf(typ)), bits))
 }
 
+// lookUp returns the variable that a name refers to, from the innermost frame that has it or else from the globals. A
+// name that is no variable is taken to be nil.
 func (t *translator) lookUp(name *ast.Ident) operand {
 	v, ok := t.info().Uses[name].(*types.Var)
 	if !ok {

@@ -242,7 +242,8 @@ func (t *translator) requireConstantsFit(size uint32) {
 	}
 }
 
-// intern is like addConstant for bytes whose address does not matter.
+// intern returns the address of constant bytes. Equal bytes share one copy, so the address must not serve as an
+// identity.
 func (t *translator) intern(data []byte) *address {
 	if offset, ok := t.interned[string(data)]; ok {
 		return constantAt(offset)

@@ -283,6 +283,7 @@ func (t *translator) pointerTo(o operand) operand {
 	return scalar(typ, t.inMemory(o).pointer())
 }
 
+// dereference returns the variable that a pointer points to. It emits a nil check if the pointer may be nil.
 func (t *translator) dereference(pointer operand) operand {
 	typ, p := pointer.typ.Underlying().(*types.Pointer).Elem(), t.read(pointer)[0]
 	if p.target != nil {

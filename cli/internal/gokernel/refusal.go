@@ -17,7 +17,8 @@ func (t *translator) refuse(format string, args ...any) {
 	t.refuseUse("%s", text)
 }
 
-// refuseUse is like refuse for a next step that the author can take even if the cause lies in a library.
+// refuseUse ends the translation with a cause and a next step. Unlike refuse, it keeps that step when the cause lies in
+// a library, so the step must be one that the kernel's author can take.
 func (t *translator) refuseUse(format string, args ...any) {
 	where := t.line(t.pos)
 	if f := t.libraryCall(); f != nil {

@@ -13,6 +13,7 @@ type span struct {
 	element                   types.Type
 }
 
+// spanOf returns the pointer, length, capacity and element type of an array, a pointer to one, a slice or a string.
 func (t *translator) spanOf(o operand) span {
 	o = t.pointee(o)
 	if array, ok := o.typ.Underlying().(*types.Array); ok {
@@ -39,6 +40,7 @@ func (s span) at(index term) operand {
 	return operand{typ: s.element, address: addressAt(s.pointer).element(index, sizeOf(s.element))}
 }
 
+// index emits the bounds check of container[index], and returns the element.
 func (t *translator) index(container, index operand) operand {
 	const reason = "index out of range"
 	container = t.pointee(container)

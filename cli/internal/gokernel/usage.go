@@ -26,6 +26,7 @@ type change struct {
 
 func isGlobal(v *types.Var) bool { return v.Pkg() != nil && v.Parent() == v.Pkg().Scope() }
 
+// analyse visits every identifier in a package, and returns which variables the package's code may change.
 func analyse(pkg *source) usage {
 	u := usage{map[types.Object]mutability{}, map[types.Object]int{}, map[globalName][]change{}}
 	for _, file := range pkg.files {
@@ -107,6 +108,8 @@ func isAssigned(part ast.Expr, parent ast.Node) bool {
 	return false
 }
 
+// isAddressed reports whether parent takes the address of its operand part: with &, by slicing an array, or by
+// selecting a method with a pointer receiver.
 func isAddressed(info *types.Info, part ast.Expr, parent ast.Node) bool {
 	switch parent := parent.(type) {
 	case *ast.UnaryExpr:

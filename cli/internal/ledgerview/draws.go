@@ -69,7 +69,8 @@ func penaltyText(isTeam bool) string {
 	return ", or lose that pay and be fined"
 }
 
-// UndeliveredTextOf is like UndeliveredText for a node whose state is known.
+// UndeliveredTextOf says for which tasks the provider still owes the evidence for a check, and by when, or returns "".
+// Unlike UndeliveredText, it uses the node's state to say whether the owner has to act.
 func (all Draws) UndeliveredTextOf(forSale bool, duties []wire.Duty) string {
 	switch {
 	case slices.ContainsFunc(duties, func(d wire.Duty) bool { return d.Kind == wire.DutyDelivery }):

@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Matches is like Pages for a query that a person has written. Attestations name no job or lease, so a query for those
-// of a job or a lease would match nothing. Matches instead returns the attestations under which the providers won it.
+// Matches yields the rows that match a query which a person has written. Attestations name no job or lease, so Pages
+// would find none for a job or a lease. Matches instead yields the attestations under which the providers won it.
 func Matches(ctx context.Context, src Source, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
 	if !AsksForAttestationsOfLeases(q) {
 		return Pages(ctx, src, q)

@@ -69,6 +69,7 @@ func heightAt(ctx context.Context, src Source, t record.Millis) (uint64, error) 
 	return head.Size, nil
 }
 
+// booksEntry converts a ledger row to an entry of a party's books, with each balance change under its account there.
 func booksEntry(party record.NodeID, r wire.Row) (books.Entry, error) {
 	e, err := r.Open(0)
 	if err != nil {

@@ -113,6 +113,8 @@ func (u *UsageReader) useOf(l record.Lease) Use {
 	}
 }
 
+// end forgets a lease that has ended, and adds its time and work to the month in which it ended, unless that was before
+// Since. A renewed lease does not count as another attempt.
 func (u *UsageReader) end(lease record.Ref, at, took record.Millis, work record.Work) {
 	use, isRenewal := u.running[lease].Use, u.running[lease].isRenewal
 	delete(u.running, lease)

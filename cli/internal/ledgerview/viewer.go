@@ -8,8 +8,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Viewer is like ViewRow, but also finds the amounts of grants and paid withdrawals, which only an earlier entry
-// states. It is not safe for concurrent use.
+// A Viewer turns query results into their printed form. Unlike ViewRow, it also finds the amounts of grants and paid
+// withdrawals, which only an earlier entry states. It is not safe for concurrent use.
 type Viewer struct {
 	src     Source
 	amounts map[record.Ref]record.Amount // by the ID of an invitation or withdrawal

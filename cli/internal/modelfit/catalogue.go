@@ -22,8 +22,9 @@ func CatalogueModel(
 	return localModel(ctx, cat, text)
 }
 
-// ModelToAdd is like CatalogueModel in the working directory, except that a local directory with only an adapter does
-// not hide the catalogue's model of the same name. A tuned model is often named after its adapter's directory.
+// ModelToAdd returns the catalogue's model that a text names, if its files are on this machine and unchanged. A file of
+// that name in the working directory takes precedence, but a directory with only an adapter does not, because a tuned
+// model is often named after its adapter's directory.
 func ModelToAdd(ctx context.Context, cat catalogue.Catalogue, text string) (e catalogue.Entry, found bool, err error) {
 	if fitting.IsDir(text) && fitting.HasAny(text, "adapter*.safetensors") && !fitting.HasAny(text, "config.json") {
 		return localModel(ctx, cat, text)
@@ -31,7 +32,8 @@ func ModelToAdd(ctx context.Context, cat catalogue.Catalogue, text string) (e ca
 	return CatalogueModel(ctx, cat, "", text)
 }
 
-// localModel is like CatalogueModel, but lets no file take precedence.
+// localModel returns the catalogue's model that a text names, even if a file has the same name. It returns an error if
+// the model's files are not on this machine or have changed.
 func localModel(ctx context.Context, cat catalogue.Catalogue, text string) (e catalogue.Entry, found bool, err error) {
 	if catalogue.OnHub(text) {
 		return e, false, nil

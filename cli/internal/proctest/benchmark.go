@@ -15,7 +15,8 @@ import (
 	"idlemesh/mesh/node"
 )
 
-// StartCPUProvider is like StartProvider for the CPU, but spares the node the seconds of its startup benchmark.
+// StartCPUProvider starts a node that joins the mesh and offers its CPU. It stores a benchmark first, which spares the
+// node the seconds of measuring one.
 func (m *Mesh) StartCPUProvider(name string, flags ...string) *Process {
 	m.Helper()
 	if _, err := os.Stat(BenchmarkFile(m.Path(name))); err != nil {

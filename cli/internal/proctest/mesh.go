@@ -158,7 +158,7 @@ func (m *Mesh) Exec(cmd *exec.Cmd) Result {
 	return r
 }
 
-// MustExec is like Exec, but ends the test if the command fails.
+// MustExec runs a command to its end and returns its result. It ends the test if the command fails.
 func (m *Mesh) MustExec(cmd *exec.Cmd) Result {
 	m.Helper()
 	r := m.Exec(cmd)
@@ -172,7 +172,8 @@ func (m *Mesh) Try(name string, args ...string) (string, error) {
 	return strings.TrimSpace(r.Stdout), r.Err
 }
 
-// Run is like Try, but ends the test if the command fails.
+// Run runs a party's command, and returns its standard output without surrounding space. It ends the test if the
+// command fails.
 func (m *Mesh) Run(name string, args ...string) string {
 	m.Helper()
 	out, err := m.Try(name, args...)
@@ -180,7 +181,8 @@ func (m *Mesh) Run(name string, args ...string) string {
 	return out
 }
 
-// Retry is like Run, but repeats the command until it succeeds.
+// Retry repeats a party's command until it succeeds, and returns its standard output without surrounding space. It ends
+// the test if the command still fails after the mesh's Timeout.
 func (m *Mesh) Retry(name string, args ...string) (out string) {
 	m.Helper()
 	var err error
@@ -192,7 +194,7 @@ func (m *Mesh) Retry(name string, args ...string) (out string) {
 	return out
 }
 
-// Decode is like Run, but asks for JSON and stores it in v.
+// Decode runs a party's command with -o json, and decodes the output into v. It ends the test if either step fails.
 func (m *Mesh) Decode(v any, name string, args ...string) {
 	m.Helper()
 	out := m.Run(name, append([]string{"-o", "json"}, args...)...)

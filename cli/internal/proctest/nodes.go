@@ -53,7 +53,8 @@ func (m *Mesh) StartNode(name string, flags ...string) *Process {
 
 var nodeStarted = regexp.MustCompile(`\bstarted\b`)
 
-// TryNode is like StartNode, but returns the output of a node that exits instead as an error.
+// TryNode starts a party's node and waits until it has started. If the node exits instead, the error holds its output.
+// Without flags, TryNode repeats those of the party's last node.
 func (m *Mesh) TryNode(name string, flags ...string) (*Process, error) {
 	m.Helper()
 	if len(flags) == 0 {

@@ -38,7 +38,8 @@ func (m *Mesh) Start(log string, cmd *exec.Cmd) *Process {
 	return p
 }
 
-// Stream is like Start, but also returns a function that reads the standard output so far.
+// Stream starts a command, and returns it with a function that reads its standard output so far. Its standard error is
+// appended to the named log, and it is killed when the test ends.
 func (m *Mesh) Stream(log string, cmd *exec.Cmd) (p *Process, stdout func() string) {
 	m.Helper()
 	file, err := os.CreateTemp(m.Dir, "output")
