@@ -29,6 +29,7 @@ func (s stream) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Write sends p. If the stream is throttled, it sends p in portions and waits for the rate limit before each.
 func (s stream) Write(p []byte) (n int, err error) {
 	if s.sending == nil {
 		return s.Stream.Write(p)

@@ -31,7 +31,8 @@ func Encrypt(key [32]byte, w io.Writer) io.Writer {
 	return &encrypter{stream: cipher.NewCTR(block(key), make([]byte, aes.BlockSize)), w: w}
 }
 
-// EncryptReader is like Encrypt for the bytes that are read from r.
+// EncryptReader returns a reader of r's bytes, encrypted with AES-256-CTR from counter zero. As with Encrypt, a key
+// must encrypt only one plaintext.
 func EncryptReader(key [32]byte, r io.Reader) io.Reader {
 	return cipher.StreamReader{S: cipher.NewCTR(block(key), make([]byte, aes.BlockSize)), R: r}
 }

@@ -115,8 +115,8 @@ func (s *Store) fetchFrom(
 	return publish()
 }
 
-// readAnswer is like readResponse for a download, which stores nothing on the peer. It never reports ErrFull, whatever
-// the peer says, so that this error from a download always means that the local store is full.
+// readAnswer reads a peer's response during a download into a, and returns its status as an error. It never reports
+// ErrFull, whatever the peer says, so that this error from a download always means that the local store is full.
 func readAnswer(c io.Reader, a *response) error {
 	err := readResponse(c, a)
 	if errors.Is(err, ErrFull) {

@@ -15,8 +15,9 @@ import (
 // maxFetches is the number of blobs that FetchAll fetches at once if they cannot share a stream.
 const maxFetches = 4
 
-// FetchAll is like Fetch for several blobs of one holder. They share a stream, so that no blob waits for a round trip,
-// a slow start or a sync. It skips empty blobs. The progress callback gets the total bytes, in one call at a time.
+// FetchAll downloads from one holder those of the blobs that the store lacks, and verifies them as Fetch does. They
+// share a stream, so that no blob waits for a round trip, a slow start or a sync. It skips empty blobs. The progress
+// callback gets the total bytes, in one call at a time.
 func (s *Store) FetchAll(ctx context.Context, blobs []record.Blob, progress func(int64), from record.NodeID) error {
 	blobs = slices.DeleteFunc(slices.Clone(blobs), func(b record.Blob) bool { return b.Size == 0 })
 	total := &totalProgress{report: progress, each: map[record.Ref]int64{}}

@@ -15,7 +15,8 @@ const retireGrace = 2 * time.Minute
 // are lost when the store is closed.
 func (s *Store) Retire(refs ...record.Ref) { s.RetireAfter(0, refs...) }
 
-// RetireAfter is like Retire for blobs that may still be needed for some time.
+// RetireAfter marks blobs for deletion by Sweep once they have been kept for the time for which they may still be
+// needed. With a time of zero it equals Retire, which also makes them the first to be evicted.
 func (s *Store) RetireAfter(needed time.Duration, refs ...record.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

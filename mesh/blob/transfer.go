@@ -27,7 +27,8 @@ func (s *Store) claimTransfer(ctx context.Context, ref record.Ref) (end func(), 
 	}
 }
 
-// tryClaimTransfer is like claimTransfer, but instead of waiting it returns a channel that the other transfer closes.
+// tryClaimTransfer claims the exclusive right to receive a blob, and returns a function that releases it. If another
+// transfer is in progress, it returns only a channel that is closed when that transfer ends.
 func (s *Store) tryClaimTransfer(ref record.Ref) (end func(), busy <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

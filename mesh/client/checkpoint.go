@@ -10,18 +10,21 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// CancelAfterStep is like Cancel, but first waits until each task with a step function has finished its current step
-// and uploaded a snapshot, however long that takes. Checkpoints then returns all the work that is billed. If ctx ends
-// during the wait, the gateway still cancels the job. A call of Cancel cuts the wait short.
+// CancelAfterStep cancels a job once each task with a step function has finished its current step and uploaded a
+// snapshot, however long that takes. Checkpoints then returns all the work that is billed. If ctx ends during the wait,
+// the gateway still cancels the job. A call of Cancel cuts the wait short.
 func (c *Client) CancelAfterStep(ctx context.Context, job record.Ref) error {
 	return c.finish(ctx, job, false)
 }
 
-// Stop is like CancelAfterStep, but the job counts as a success; see wire.JobInfo.Stopped.
+// Stop ends a job early, and the job counts as a success; see wire.JobInfo.Stopped. It waits for the tasks' current
+// steps as CancelAfterStep does.
 func (c *Client) Stop(ctx context.Context, job record.Ref) error {
 	return explainOldGateway(c.finish(ctx, job, true), "stop a job")
 }
 
+// finish ends a job after its tasks' current steps, as a success if stop is set. It ends the job without that wait if
+// the job's own gateway is unreachable, or the gateway is too old to know FinishJob.
 func (c *Client) finish(ctx context.Context, job record.Ref, stop bool) error {
 	c.reportDeliveries(ctx, job, reportTimeout)
 	s, err := record.Sign(c.key, record.Cancel{Job: job})

@@ -100,8 +100,8 @@ func (c *Client) Fetch(ctx context.Context, b record.Blob, progress func(int64))
 	return nil
 }
 
-// FetchAll is like Fetch for several blobs that one gateway has, and needs no round trip for each. The callback gets
-// their total bytes.
+// FetchAll downloads into the cache several blobs that one gateway has, without a round trip for each. The callback
+// gets their total bytes so far.
 func (c *Client) FetchAll(ctx context.Context, blobs []record.Blob, progress func(int64)) error {
 	err := resume(ctx, progress, func(progress func(int64)) error {
 		return c.fromAnyGateway(ctx, func(ctx context.Context, id record.NodeID) error {

@@ -13,12 +13,12 @@ func (c *Client) OpenDraws(ctx context.Context, provider record.NodeID) ([]wire.
 	return wire.OpenDrawsOf(ctx, c.keepers, provider, false)
 }
 
-// Undelivered is like OpenDraws, but returns only the leases for which the provider still owes evidence.
+// Undelivered returns a provider's leases that were selected for a check, and for which it still owes the evidence.
 func (c *Client) Undelivered(ctx context.Context, provider record.NodeID) ([]wire.OpenDraw, error) {
 	return wire.OpenDrawsOf(ctx, c.keepers, provider, true)
 }
 
-// MayOweDelivery reports whether a provider may still have to upload evidence for a check. That is so if it has an
+// MayOweDelivery reports whether a provider may still have to upload evidence for a check. It may if it has an
 // undelivered lease, or a recent lease that has not been settled and so may still be selected for a check.
 func (c *Client) MayOweDelivery(ctx context.Context, provider record.NodeID) (bool, error) {
 	const recentEntries = 256

@@ -113,6 +113,7 @@ func (p orderedPath) openTransfer(
 	return rep, s, err
 }
 
+// openDirectTransfer opens a stream for a large message straight to the service's provider, without the gateway.
 func (p orderedPath) openDirectTransfer(
 	ctx context.Context, q wire.MessageTransfer,
 ) (rep wire.TransferReply, s io.ReadWriteCloser, err error) {
@@ -128,6 +129,7 @@ func (p orderedPath) openDirectTransfer(
 	return rep, s, nil
 }
 
+// upload sends the large request of a call on a stream of its own, unless the receiver says that it does not need it.
 func (p orderedPath) upload(ctx context.Context, a ordered.Attempt) error {
 	_, digest, _ := trace.OpenEnvelope(a.Data)
 	rep, s, err := p.openTransfer(ctx, wire.MessageTransfer{Job: a.Job, Lease: a.Lease, Number: a.Number, Digest: digest})

@@ -192,7 +192,8 @@ func (c *Client) quoteRequest(ctx context.Context, r Request) (ids []record.Node
 	return c.quoteOfTerms(r)
 }
 
-// quoteOfTerms is like quoteRequest for a request whose features have been chosen.
+// quoteOfTerms returns the gateways that could admit a job, and the request for its quote. The features of r must have
+// been chosen already. The terms name a standby if the job would have one.
 func (c *Client) quoteOfTerms(r Request) (ids []record.NodeID, q wire.QuoteRequest, err error) {
 	if ids, err = c.gatewaysFor(r.Needs); err != nil {
 		return nil, q, err

@@ -22,8 +22,8 @@ func (g *Gateway) mayRetryStart(a *attempt) bool {
 }
 
 // awaitsReturn reports whether to keep waiting for a service's provider that has been silent since the gateway
-// restarted. The gateway waits unless ending the lease would help the tenant. That is so if the tenant has cancelled
-// the job, or has called the service while another provider could run it.
+// restarted. The gateway waits unless ending the lease would help the tenant. It helps a tenant who has cancelled the
+// job, or has called the service while another provider could run it.
 func (g *Gateway) awaitsReturn(a *attempt) bool {
 	isPlainService := a.Body.Service && !a.Body.Pool && !a.Terms.IsDurable()
 	isRestarted := a.logged == leaseRecovered && a.epoch == a.Lease.Value.Epoch

@@ -29,7 +29,8 @@ func (g *Gateway) preflight(
 	return rep, err
 }
 
-// preflightPool is like preflight, and also refuses a pool for which there are too few providers.
+// preflightPool tells a tenant before the upload whether its pool would be refused, for any reason that preflight knows
+// or because there are too few providers.
 func (g *Gateway) preflightPool(
 	ctx context.Context, c wire.Caller, q wire.PreflightRequest,
 ) (wire.PreflightReply, error) {

@@ -190,7 +190,7 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 	return g.cancelWithKey(ctx, q, follower.Idem("cancel", q.Cancel.Value.Job))
 }
 
-// stopJob is like cancel, but the job counts as a success.
+// stopJob ends a job for its tenant, and the job counts as a success. Its tasks are stopped and paid as in cancel.
 func (g *Gateway) stopJob(ctx context.Context, _ wire.Caller, q wire.CancelRequest) (wire.Ack, error) {
 	return g.cancelWithKey(ctx, q, stopKey(q.Cancel.Value.Job))
 }
@@ -199,6 +199,8 @@ func (g *Gateway) stopJob(ctx context.Context, _ wire.Caller, q wire.CancelReque
 // and keepers of every release accept the entry.
 func stopKey(job record.Ref) record.Ref { return follower.Idem("stop", job) }
 
+// cancelWithKey writes a tenant's cancellation to the ledger under an idempotency key, which tells a stop from a plain
+// cancellation, and then has the scheduler act on it. A job that no gateway has admitted is closed instead.
 func (g *Gateway) cancelWithKey(ctx context.Context, q wire.CancelRequest, key record.Ref) (wire.Ack, error) {
 	ref := q.Cancel.Value.Job
 	j, err := g.findCurrent(ctx, ref)

@@ -140,7 +140,9 @@ func (g *Gateway) savedWork(a *attempt) (_ wire.SavedWork, ok bool) {
 	return saved, ok && isKept && g.env.Level() >= record.LevelDelivery
 }
 
-// paySaved is like settleSavedWork below record.LevelBilling, where a voucher needs no receipt.
+// paySaved posts a voucher for the work that a lease without a receipt is still owed, such as that in its last
+// snapshot. It applies only below record.LevelBilling, where a voucher needs no receipt. Unlike settleSavedWork, it
+// does not end the lease.
 func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	j, l := a.job, a.Lease.Value
 	a.Took = g.env.Now() - a.begin

@@ -24,7 +24,7 @@ func (j *job) snapshotsLocked() map[uint32]storage.Snapshot {
 	return all
 }
 
-// snapshotOf is like snapshotsLocked for one task.
+// snapshotOf returns a map from the shard to its task's snapshot, or nil if the task has none.
 func (j *job) snapshotOf(shard uint32) map[uint32]storage.Snapshot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -77,7 +77,7 @@ func (g *Gateway) taskMetrics(ctx context.Context, _ wire.Caller, q wire.Metrics
 	return queryLease(ctx, g, "metrics", wire.LeaseMetrics, q)
 }
 
-// taskProfile is like taskMetrics for a task's profile.
+// taskProfile fetches a task's profile from its provider.
 func (g *Gateway) taskProfile(ctx context.Context, _ wire.Caller, q wire.MetricsRequest) (wire.ProfileReply, error) {
 	return queryLease(ctx, g, "profile", wire.LeaseProfile, q)
 }

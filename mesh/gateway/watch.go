@@ -112,6 +112,8 @@ func (g *Gateway) watch(ctx context.Context, c wire.Caller, q wire.WatchRequest,
 	return g.streamFeed(ctx, j, x, q.Output, send)
 }
 
+// streamFeed sends a subscriber the job's events from the first one on, with the tasks' output if output is set. It
+// returns after the job's last event, or with an error if the job moves to another gateway.
 func (g *Gateway) streamFeed(
 	ctx context.Context, j *job, x *subscriber, output bool, send func(wire.JobEvent) error,
 ) error {

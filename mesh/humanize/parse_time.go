@@ -40,8 +40,8 @@ func ParseDate(text string) (time.Time, error) {
 	return at, nil
 }
 
-// ParseTime is like ParseDate with the zone of now as the default, and also accepts times relative to now: now,
-// yesterday, "tomorrow 8am", "2h ago" and "in 2h". A duration or a time of day alone lies in the given direction.
+// ParseTime parses a date as ParseDate does, or a time relative to now: now, yesterday, "tomorrow 8am", "2h ago" and
+// "in 2h". The default zone is that of now. A duration or a time of day alone lies in the given direction.
 func ParseTime(text string, now time.Time, dir Direction) (time.Time, error) {
 	at, err := parseTime(squeeze(text), now, dir)
 	if err != nil {

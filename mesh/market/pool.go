@@ -59,8 +59,8 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 	return s, true
 }
 
-// SharesNodes reports whether the tasks of a pool may run on separate devices of one node. That holds for an elastic
-// pool, whose hub does not run on a provider.
+// SharesNodes reports whether the tasks of a pool may run on separate devices of one node. They may if each needs one
+// device and the pool is elastic, so that its hub does not run on a provider.
 func (t Task) SharesNodes() bool { return t.Terms.Retries > 0 && t.Terms.Needs.DeviceCount() == 1 }
 
 // TooFewForPool returns the message for a pool that has too few eligible nodes.
@@ -91,8 +91,8 @@ func SmallerPool(fit int) string {
 	return fmt.Sprint("--pool ", fit)
 }
 
-// DecideAll is like Decide for a pool, but places either all tasks or none. There must be at most one bid per node,
-// or per device if the tasks share nodes.
+// DecideAll runs the auction for a pool as Decide does, but places either all tasks or none. There must be at most one
+// bid per node, or per device if the tasks share nodes.
 func (b *Book) DecideAll(now record.Millis, s Step, bids []Bid, beacon record.Ref) (Result, error) {
 	res, err := b.Decide(now, s, bids, beacon)
 	if err != nil || len(res.Unplaced) == 0 {

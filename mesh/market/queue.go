@@ -88,7 +88,8 @@ func (b *Book) Drop(job record.Ref) {
 // Decline records that a node's policy rejects the job, so that the node is not asked to bid on it again.
 func (b *Book) Decline(job record.Ref, id record.NodeID) { b.DeclineWith(job, id, Refusal{}) }
 
-// DeclineWith is like Decline, and keeps the node's reason for the job's error.
+// DeclineWith records that a node rejects the job, so that the node is not asked to bid on it again. It keeps the
+// latest reason for the job's error.
 func (b *Book) DeclineWith(job record.Ref, id record.NodeID, r Refusal) {
 	if q := b.jobs[job]; q != nil {
 		q.declined[id] = true

@@ -78,7 +78,7 @@ func WrongWhere(condition func(sum int) bool) Cheat {
 	}).When(func(c Call) bool { return IsAddition(c.Command) })
 }
 
-// WrongAt is like WrongWhere for one sum.
+// WrongAt returns a cheat for an Adder that changes the second element of the given sum only.
 func WrongAt(sum int) Cheat { return WrongWhere(func(x int) bool { return x == sum }) }
 
 // FlipGradientBit returns a cheat that flips one bit of one gradient, just before the given optimiser call reads it.
@@ -158,7 +158,7 @@ func (cheat Cheat) Start(ctx context.Context) (*sandbox.Process, error) {
 	return worker.InProcessWith(ctx, cheat.Open)
 }
 
-// StartAsGPU is like Start for a device that says that it is not a CPU.
+// StartAsGPU starts an in-process worker whose device cheats, and says that it is not a CPU.
 func (cheat Cheat) StartAsGPU(ctx context.Context) (*sandbox.Process, error) {
 	return cheat.StartAs(kernel.Info{Model: "test", Backend: "test", VRAM: 1 << 30})(ctx)
 }

@@ -101,6 +101,8 @@ func (f Forger) request(c *frame.Conn, run uint32, q frame.Request) error {
 	return c.Send(frame.TypeRequest, run, q)
 }
 
+// toAgent passes a worker's frame on to the node, altered or withheld as the Forger's fields say. It drops the answers
+// to requests that the Forger has made up.
 func (f Forger) toAgent(c *frame.Conn, x frame.Frame) error {
 	var answer frame.Request
 	var res sandbox.Result

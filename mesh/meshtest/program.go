@@ -22,7 +22,7 @@ type Program struct {
 	// Serves makes the module a service without snapshots. It submits List for each request, and responds with the
 	// buffer's bytes.
 	Serves bool
-	// Durable is like Serves, but makes the module a durable service.
+	// Durable makes the module a durable service, which responds to requests as with Serves.
 	Durable bool
 	// Pools makes the module a rank of an elastic pool, which all-reduces its buffer after each step. It ends after Steps
 	// sums, or with another rank. It prints four zero bytes unless the first two elements of some sum have differed.

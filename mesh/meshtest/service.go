@@ -103,7 +103,8 @@ func requestModule(pause time.Duration, data, code []byte) []byte {
 	return moduleWithRequests("_start", pause, data, code)
 }
 
-// moduleWithRequests is like requestModule, and exports the code as _start, step or serve.
+// moduleWithRequests returns a module that exports code with one i32 local under a name, which is _start, step or
+// serve. The module has the given data at textAddr.
 func moduleWithRequests(name string, pause time.Duration, data, code []byte) []byte {
 	results, pages := 0, byte(5)
 	if name == "step" {

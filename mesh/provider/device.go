@@ -61,6 +61,7 @@ type device struct {
 	sharedMemory uint64 // bytes that all tenants share if the device is a CPU; zero if each has its own
 }
 
+// newDevices pairs each configured device with its workers in the sandbox pool. It fails if their numbers differ.
 func newDevices(c Config) (all deviceList, _ error) {
 	workers := []*sandbox.Device{nil}
 	if c.Pool != nil {

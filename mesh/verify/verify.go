@@ -60,9 +60,9 @@ const (
 	unfinedChecks = 5 * record.ProbationChecks
 )
 
-// UnfinedRate returns the least share of tasks that are recomputed if they come from an inexact device, in
-// ppm. A wrong result then costs only the refund and the checks that follow, which must outweigh the savings
-// of a cheat that picks the most expensive tasks. The argument is as in CheckRate.
+// UnfinedRate returns the least share of tasks that are recomputed if they come from an inexact device, in ppm. A wrong
+// result then costs only the refund and the checks that follow, which must outweigh the savings of a cheat that picks
+// the most expensive tasks. The argument is the number of checks that the provider has passed since its last finding.
 func UnfinedRate(passed uint32) uint32 {
 	if passed < unfinedChecks {
 		return 2 * unfinedRate

@@ -87,7 +87,7 @@ type InvokeRequest struct {
 	// Repeat says that the call was sent before, and may have run.
 	Repeat bool `cbor:"6,keyasint,omitempty"`
 	Signed bool `cbor:"7,keyasint,omitempty"` // see ServiceRequest
-	// Signature is that of TaskRequest. A call that needs one and lacks it does not run.
+	// Signature proves who has sent the request, as in TaskRequest. A call that needs one and lacks it does not run.
 	Signature []byte `cbor:"8,keyasint,omitempty"`
 }
 

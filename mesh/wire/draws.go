@@ -75,6 +75,8 @@ func OpenDrawsOf(
 	}
 }
 
+// countOpenDraws returns how many of a provider's leases await evidence or a verdict, or only evidence if
+// onlyUndelivered is set. It returns zero if the keepers are too old to say.
 func countOpenDraws(ctx context.Context, k *Keepers, provider record.NodeID, onlyUndelivered bool) (int, error) {
 	totals, err := ReadFacts[account.OpenDraws](ctx, k,
 		FactsRequest{Kind: account.FactDraws, Of: []record.Ref{record.Ref(provider)}, Accounts: true})

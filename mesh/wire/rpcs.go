@@ -147,12 +147,12 @@ var (
 
 // These RPCs give a tenant the results of a job that has not run to its end.
 var (
-	// Gateway RPCs. StopJob is like Cancel, but the job counts as a success; see Stopped.
+	// Gateway RPCs. StopJob ends a job as Cancel does, but the job counts as a success; see Stopped.
 	StopJob     = RPC[CancelRequest, Ack]{"stop-job", Owner}
 	Checkpoints = RPC[JobQuery, Checkpoint]{"checkpoints", Owner}
 	Metrics     = RPC[MetricsRequest, MetricsReply]{"metrics", Owner}
 
-	// FinishJob is like Cancel or StopJob, but first waits until the job's tasks have saved their last steps.
+	// FinishJob cancels or stops a job once its tasks have saved their last steps.
 	FinishJob = RPC[FinishRequest, Ack]{"finish-job", Owner}
 	// FinishStep is the provider RPC behind FinishJob. The caller must repeat it until it calls Stop.
 	FinishStep = RPC[LeaseQuery, FinishReply]{"finish-step", Gateway}
@@ -177,8 +177,8 @@ var (
 	// Gateway RPCs. They concern only the caller's own quota and uploads.
 	Preflight = RPC[PreflightRequest, PreflightReply]{"preflight", Anyone}
 	Abandon   = RPC[AbandonRequest, Ack]{"abandon", Anyone}
-	// PreflightPool is like Preflight for a pool, whose tasks must all start together. It is a separate RPC because a
-	// job's terms do not show that it is a pool.
+	// PreflightPool asks whether a pool, whose tasks must all start together, would be refused. It is separate from
+	// Preflight because a job's terms do not show that it is a pool.
 	PreflightPool = RPC[PreflightRequest, PreflightReply]{"preflight-pool", Anyone}
 	// Checkable is a gateway's decision whether a job's results could be checked. It needs record.LevelDelivery.
 	Checkable = RPC[CheckableRequest, CheckableReply]{"checkable", Anyone}

@@ -88,7 +88,8 @@ var ErrRefused = errors.New("refused by the owner's workload rules")
 // Admit returns nil if the rules accept a module in a job of the given kind, and otherwise an error with the reason.
 func (r Rules) Admit(m Module, k Kind) error { return r.admit(m, k) }
 
-// AdmitJob is like Admit for all kinds of a job. One denied kind refuses the job, and one allowed kind suffices.
+// AdmitJob returns nil if the rules accept a module in the given job, and otherwise an error with the reason. A job may
+// be of several kinds. One denied kind refuses it, and one allowed kind suffices.
 func (r Rules) AdmitJob(m Module, b record.Body) error {
 	if b.Env[declaration] == string(Images) {
 		return r.admit(m, KindOf(b), Images)

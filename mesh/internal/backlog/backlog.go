@@ -17,7 +17,8 @@ type Log struct{ data []byte }
 // Len returns the number of bytes that the log holds.
 func (l Log) Len() int { return len(l.data) }
 
-// Append adds the part of data that extends the prefix. The offset is that of data in the stream.
+// Append takes data that starts at the given offset of the stream, and adds the bytes that the log lacks, up to Max. It
+// ignores data that would leave a gap.
 func (l *Log) Append(offset uint64, data []byte) {
 	if have := uint64(len(l.data)); offset <= have && have-offset < uint64(len(data)) {
 		fresh := data[have-offset:]

@@ -152,9 +152,9 @@ func MaxStateBlob(c trace.Commitment) uint64 {
 	return size + (size+c.Scratch)/encodingShare + header + snapshot.MaxStreams
 }
 
-// CheckInterval recomputes an interval from the state at its beginning. That is the provider's reproduction, or else
-// the lease's origin. The results, the bill and the commitment at the end must all agree with the claim. An error says
-// nothing about the claim.
+// CheckInterval recomputes an interval from the state at its beginning. The provider has reproduced that state, or else
+// it is the snapshot from which the lease resumed. The results, the bill and the commitment at the end must all agree
+// with the claim. An error says nothing about the claim, and wraps ErrTooLarge unless ctx has ended.
 func (r *Runner) CheckInterval(ctx context.Context, run Run, c Claim, x Interval, state record.Blob) (Verdict, error) {
 	limited, cancel := context.WithTimeout(ctx, IntervalLimit)
 	defer cancel()

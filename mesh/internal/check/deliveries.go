@@ -61,8 +61,9 @@ func (r *Runner) readEvents(t record.Trace, read func(io.Reader) error) error {
 	return err
 }
 
-// UnsentRequest describes a request in a lease's trace that its tenant has not sent, or returns "". The origin is that
-// of Intervals.
+// UnsentRequest looks in a lease's trace for a request that the provider has made up, which senders therefore does not
+// accept as signed. It describes the first one, or returns "". The origin is the snapshot from which the lease resumed.
+// Requests up to that snapshot belong to earlier leases, and are not examined.
 func (r *Runner) UnsentRequest(c Claim, origin record.Blob, senders *delivery.Requests) (why string, _ error) {
 	began, err := r.totalsAt(origin)
 	lostOrigin := c.Receipt.Before != nil && (origin.Size == 0 || err != nil)

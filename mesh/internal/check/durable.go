@@ -123,9 +123,9 @@ func (r *Runner) wrongRequest(list []record.Message) (why string, _ error) {
 	return "", nil
 }
 
-// TracesCalls is like Traces for a durable service: it reports whether the lease's trace agrees with the replies that
-// the provider has signed. For each call number, heads has the signed heads of the hash chain over the replies. They
-// cover the lease's whole run, so some may belong to its other leases.
+// TracesCalls reports whether the trace of a durable service's lease agrees with the replies that the provider has
+// signed. For each call number, heads has the signed heads of the hash chain over the replies. They cover the lease's
+// whole run, so some may belong to its other leases.
 func (r *Runner) TracesCalls(l ServiceLease, heads map[uint64][]record.Ref) (traced bool, _ error) {
 	traced = true
 	last, head := l.Origin.Calls, delivery.HeadAt(l.Lease, l.Origin)

@@ -107,6 +107,8 @@ func (r *Runner) measure(ctx context.Context, run Run) (_ wire.Recomputed, exces
 	return got, excess, nil
 }
 
+// execute recomputes a task in a sandbox on this node, and returns what the run has produced. The run is listed among
+// the node's duties while it lasts.
 func (r *Runner) execute(ctx context.Context, run Run) (got wire.Recomputed, _ trace.Comparison, _ error) {
 	end := r.Duties.Begin(wire.Duty{Kind: wire.DutyCheck, Job: run.Job.Ref(), Shard: run.Shard})
 	defer end()

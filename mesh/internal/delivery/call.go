@@ -54,7 +54,8 @@ func VerifyCall(job record.Signed[record.Job], lease record.Signed[record.Lease]
 	return nil
 }
 
-// VerifyReply is like Verify for the reply to a call.
+// VerifyReply returns an error unless the provider's signed statement in a reply is about this call's number, request
+// and response. Verify describes the route.
 func VerifyReply(route *wire.Route, q wire.OrderedCall, rep wire.OrderedReply) error {
 	if d := rep.Delivery; d != nil && d.Value.Call != q.Number {
 		return invalid(errors.New("is signed for another call"))

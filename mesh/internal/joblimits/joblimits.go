@@ -38,7 +38,7 @@ func CheckTerms(t record.Job) error {
 	return nil
 }
 
-// CheckBody is like CheckTerms for the limits that depend on a job's body.
+// CheckBody returns an error with the code wire.Invalid if a job's name, its labels or its pool exceed a limit.
 func CheckBody(t record.Job, body record.Body) error {
 	isLong := len(body.Name) > MaxLabel || len(body.Labels) > MaxLabels
 	for k, v := range body.Labels {

@@ -74,8 +74,9 @@ func (c *Caller) Call(ctx context.Context, request []byte) ([]byte, error) {
 	return c.enqueue(ctx, newCall(ctx, request))()
 }
 
-// Start is like Call, but returns as soon as the call has its place in the order. The function that it returns waits
-// for the reply, and may be called once. Start keeps the request instead of a copy, so it must never change again.
+// Start queues a request, and returns as soon as the call has its place in the order. The function that it returns
+// waits for the reply as Call does, and may be called once. Start keeps the request instead of a copy, so the request
+// must never change again.
 func (c *Caller) Start(ctx context.Context, request []byte) (wait func() ([]byte, error)) {
 	x := &call{ctx: ctx, done: make(chan result, 1), envelope: trace.Enclose(request)}
 	if len(request) > trace.MaxInline {

@@ -23,6 +23,7 @@ type call struct {
 	replyHash  [sha256.Size]byte // hash of the reply's envelope, once Caller.Call has returned it
 }
 
+// newCall returns a call with its own copy of the request. A large request is copied while it is being hashed.
 func newCall(ctx context.Context, request []byte) *call {
 	x := &call{ctx: ctx, done: make(chan result, 1)}
 	if len(request) <= trace.MaxInline {

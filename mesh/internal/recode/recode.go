@@ -82,7 +82,7 @@ func (c Conversion) Reader(source io.Reader) io.Reader {
 	return &reader{formats: c.formats, source: source, left: left, x: make([]float32, n), buffer: make([]byte, 4*n)}
 }
 
-// ReaderAt is like Reader with random access, for bytes that start at an offset of a file.
+// ReaderAt gives random access to the converted bytes, whose source starts at an offset of a file.
 func (c Conversion) ReaderAt(file io.ReaderAt, offset int64) *io.SectionReader {
 	return io.NewSectionReader(readerAt{c, file, offset}, 0, c.Size())
 }

@@ -31,8 +31,8 @@ func (f *Files) Register(b record.Blob) sandbox.Input {
 	return sandbox.Input{Blob: name, Size: int64(b.Size)}
 }
 
-// RegisterForeign is like Register for a blob that a provider has named. The name also depends on the key, so the blob
-// cannot take the place of another with the same hash.
+// RegisterForeign makes a blob that a provider has named available to the worker. Unlike in Register, the worker's name
+// for it also depends on the key, so the blob cannot take the place of another with the same hash.
 func (f *Files) RegisterForeign(b record.Blob) sandbox.Input {
 	name := fmt.Sprintf("foreign-%.16x", sha256.Sum256(slices.Concat(b.Ref[:], b.Key)))
 	f.named[name] = b

@@ -25,8 +25,9 @@ func (c Catalogue) Convert(ctx context.Context, source string, mix gguf.Mix, pro
 	return c.ConvertFor(ctx, source, mix, func() kernel.Version { return kernel.LatestVersion }, progress)
 }
 
-// ConvertFor is like Convert for a mesh that may have an earlier version of the kernel table. It asks for that version
-// only if the result depends on it.
+// ConvertFor returns the path of a GGUF file with the given mix, as Convert does, for a mesh that may have an earlier
+// version of the kernel table. It expands MXFP4 tensors if that version lacks the type, and calls version only for a
+// model that has such tensors.
 func (c Catalogue) ConvertFor(
 	ctx context.Context, source string, mix gguf.Mix, version func() kernel.Version, progress Progress,
 ) (string, error) {

@@ -87,6 +87,8 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 	return path, licence, err
 }
 
+// fetch downloads the model at an address, which is an exported pipeline, GGUF files or safetensors, and returns its
+// local path and its licence.
 func (h Hub) fetch(ctx context.Context, a hubAddress) (path, licence string, err error) {
 	r := &repository{Hub: h, name: a.repository}
 	if err := r.list(ctx, a.revision); err != nil {

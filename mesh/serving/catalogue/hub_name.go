@@ -31,6 +31,7 @@ func OnHub(text string) bool {
 	return ok
 }
 
+// parseHubAddress parses a model's name on the hub, or the URL of its page or of one of its files.
 func parseHubAddress(text string) (a hubAddress, ok bool) {
 	page := hubPage.FindStringSubmatch(text)
 	if page == nil {

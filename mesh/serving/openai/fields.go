@@ -53,8 +53,9 @@ var unsupported = map[string][]string{
 
 func isNull(v json.RawMessage) bool { return len(v) == 0 || string(v) == "null" }
 
-// readFields is like read for a request for text. It refuses the fields that it must not ignore, and is silent about
-// their neutral values.
+// readFields decodes the JSON body of a request for text into the struct q, and reports the fields that q lacks as
+// ignored. A field that is listed as unsupported is refused instead, unless its value is neutral, and is never
+// reported.
 func readFields(w http.ResponseWriter, r *http.Request, q any) error {
 	var fields map[string]json.RawMessage
 	ignored, err := decodeBody(w, r, q, &fields)

@@ -164,6 +164,7 @@ func imageParameters(model *catalogue.Entry, q protocol.ImageRequest) string {
 		q.Steps, q.Guidance, q.Seed, q.Width, q.Height, model.Hash, model.Name)
 }
 
+// unusedOfImage names the parts of the prompts that had no effect on an image, for the header Idlemesh-Ignored.
 func unusedOfImage(n protocol.ImageNotes) (names []string) {
 	if n.PromptCutAt > 0 {
 		names = append(names, fmt.Sprintf("prompt (after token %d)", n.PromptCutAt))

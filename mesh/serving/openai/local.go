@@ -27,7 +27,8 @@ func (l Local) Post(ctx context.Context, route, contentType string, body io.Read
 	return response, err
 }
 
-// Exchange is like Post, and also returns what the header Idlemesh-Ignored would name.
+// Exchange posts a request to a route within this process. It returns the response's body, and the ignored fields that
+// the header Idlemesh-Ignored would name. Its errors are as in Post.
 func (l Local) Exchange(
 	ctx context.Context, route, contentType string, body io.Reader,
 ) (response []byte, ignored []string, _ error) {

@@ -34,7 +34,8 @@ func read(w http.ResponseWriter, r *http.Request, q any, views ...any) error {
 	return err
 }
 
-// decodeBody is like read, but returns the fields that q lacks.
+// decodeBody decodes a JSON request body into the struct q and into each of the views, and returns the names of the
+// fields that q lacks.
 func decodeBody(w http.ResponseWriter, r *http.Request, q any, views ...any) (ignored []string, _ error) {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.

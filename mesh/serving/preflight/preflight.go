@@ -25,7 +25,8 @@ import (
 const input = "model"
 
 // Prepare adds the remaining parts of a split model to the inputs of r, and returns the device memory that the job
-// needs, in bytes. It returns zero for modules other than generate and finetune, and for inputs that it cannot read.
+// needs, in bytes. It returns zero for modules other than generate and finetune, and for inputs that it cannot read. It
+// may also raise the limit of the outputs; see Examine.
 func Prepare(r *client.Request) (uint64, error) {
 	report, err := Examine(r)
 	return report.Memory, err
@@ -38,7 +39,8 @@ type Report struct {
 	Warnings     []string
 }
 
-// Examine is like Prepare, and reports more. It also raises the default limit of the outputs if they would exceed it.
+// Examine returns a job's need of device memory, with an explanation and any warnings. It also changes r: it adds the
+// remaining parts of a split model to the inputs, and raises the default limit of the outputs if they would exceed it.
 func Examine(r *client.Request) (report Report, err error) {
 	report.What, report.Remedy = Explain(r)
 	if isFinetune(r) {

@@ -79,7 +79,7 @@ func askLender(ctx context.Context, url string, model *catalogue.Entry, q loanRe
 	return cbor.NewDecoder(response.Body), nil
 }
 
-// driveBorrowed is like drive for a borrowed replica. It forwards each stream to the lender, until the loan ends.
+// driveBorrowed forwards each stream of a borrowed replica to the lender, until the loan ends or ctx is cancelled.
 func (r *replica) driveBorrowed(ctx context.Context) error {
 	s, p := r.service, r.service.pool
 	ctx, fail := context.WithCancelCause(ctx)
@@ -155,6 +155,8 @@ func (r *replica) forward(ctx context.Context, st *stream, q loanRequest) error 
 	return errLoanEnded // The transport's error would show the URL, which is a secret.
 }
 
+// deliverBorrowed passes a lender's reply on to its stream. It counts the cost even if the stream has moved on since,
+// in which case the reply is dropped.
 func (r *replica) deliverBorrowed(st *stream, id uint64, reply loanReply) {
 	p := r.service.pool
 	p.mu.Lock()

@@ -130,6 +130,8 @@ func (p *Pool) runLentStream(ctx context.Context, q loanRequest, model *catalogu
 	}
 }
 
+// admitLent admits a borrower's request to this pool, and has its cost added to p.lent. It returns errLoanEnded if the
+// model can no longer be lent.
 func (p *Pool) admitLent(q loanRequest, model *catalogue.Entry) (*RequestGroup, error) {
 	name, _, ok := p.lendable(model, nil)
 	if !ok {

@@ -168,6 +168,8 @@ func claimTest(c market.Candidate, claim record.Claim, status record.ClaimStatus
 	return t
 }
 
+// startChallengeLocked tests a device in the background and reports the result. It does nothing if too many challenges
+// are running. Half of that limit is reserved for urgent ones.
 func (v *Tester) startChallengeLocked(c market.Candidate, t *trial, spec challenge.Spec, urgent bool) {
 	if v.challenges >= maxChallenges || !urgent && v.challenges >= maxChallenges/2 {
 		return

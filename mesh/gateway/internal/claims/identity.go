@@ -18,6 +18,8 @@ const (
 	identifyRetry = 15_000 // applies after an error, and while another key sells one of the devices
 )
 
+// identifyIfDueLocked asks a provider in the background for its devices' UUIDs, and checks that they are unique. It
+// does so every identifyEvery, or after identifyRetry if the request has failed or a device is a duplicate.
 func (v *Tester) identifyIfDueLocked(p Provider, now record.Millis) {
 	id, s := p.ID, v.subjects[p.ID]
 	wait := record.Millis(identifyEvery)

@@ -131,6 +131,8 @@ func (f *Service) FollowAdverts(ctx context.Context, from record.NodeID) {
 	}
 }
 
+// readAdverts adds the adverts that another gateway forwards to the order book, until the stream ends or has been
+// silent for feedTimeout.
 func (t *advertFeeds) readAdverts(ctx context.Context, from record.NodeID) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -25,6 +25,8 @@ func (f *Service) Preflight(ctx context.Context, tenant record.NodeID, q wire.Pr
 	return f.quotes.preflight(ctx, tenant, q)
 }
 
+// preflight returns the refusal that the current providers would give a job, or nil. With q.Wait, it polls until the
+// refusal is gone or is final. The second result is an error that has prevented an answer.
 func (u *quoter) preflight(ctx context.Context, tenant record.NodeID, q wire.PreflightRequest) (*wire.Error, error) {
 	t, err := u.quotedTask(ctx, q.Quote)
 	if err != nil {

@@ -122,6 +122,8 @@ func (l *Locator) takeDue(m record.Mesh, now record.Millis) map[record.NodeID]st
 	return due
 }
 
+// locateAll tests the region that each node in due claims against the gateways' samples, and reports the results that
+// the ledger lacks. It then sets the time of the next round.
 func (l *Locator) locateAll(ctx context.Context, m record.Mesh, due map[record.NodeID]string) {
 	samples := l.cfg.Samples.Gather(ctx, nil)
 	var landmarks []attest.Landmark

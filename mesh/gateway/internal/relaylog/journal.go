@@ -92,6 +92,8 @@ func (j *Journal) replay(apply func(entry)) error {
 	}
 }
 
+// readRecord returns the journal's next record, still encrypted. It returns errDamaged if the two copies of the
+// record's length disagree.
 func readRecord(r io.Reader) ([]byte, error) {
 	var header [headerSize]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {

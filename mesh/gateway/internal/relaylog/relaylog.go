@@ -58,8 +58,9 @@ func Open(store *blob.Store, x Index, j *Journal) *Log {
 	return l
 }
 
-// Sending durably records a message before it is sent to a lease's task. The caller passes the response to the returned
-// function, if one arrives. That is durable before any later message is sent.
+// Sending records a message that is about to be sent to a lease's task, and syncs the journal if the log has one. The
+// caller passes the task's response, if one arrives, to the returned function. The response reaches the disk with the
+// next message, before that message is sent. If the log has no room for a message, Sending discards the whole log.
 func (l *Log) Sending(lease record.Ref, message []byte) (answered func(response []byte)) {
 	e := entry{Lease: lease, Request: trace.DigestOf(message)}
 	l.mu.Lock()
@@ -143,6 +144,7 @@ func (l *Log) Discard() {
 	l.discardLocked()
 }
 
+// discardLocked deletes the log's journal and messages. The log records nothing afterwards.
 func (l *Log) discardLocked() {
 	if l.journal != nil {
 		l.journal.remove()

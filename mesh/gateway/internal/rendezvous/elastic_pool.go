@@ -124,7 +124,8 @@ type Link struct {
 	Log *relaylog.Log // records what is exchanged with the task, unless it is nil
 }
 
-// relayOnce is like roundTrip, and records the messages.
+// relayOnce passes a reply to a task, and returns the task's next call. It records both in the task's log, if there is
+// one.
 func (r *Service) relayOnce(ctx context.Context, task Link, reply []byte) ([]byte, error) {
 	if task.Log == nil {
 		return r.roundTrip(ctx, task.Route, reply)

@@ -25,6 +25,8 @@ func (s *Service) KeepSnapshots(j Job, snapshots map[uint32]Snapshot) {
 	s.keepSnapshotsUntil(j, OutputsUntil(j.Value, s.env.Now()), snapshots)
 }
 
+// keepSnapshotsUntil protects a job's snapshots from eviction until the given time, counts them as the tenant's
+// storage, and writes a record of them to disk. It only logs a failure.
 func (s *Service) keepSnapshotsUntil(j Job, until record.Millis, snapshots map[uint32]Snapshot) {
 	if len(snapshots) == 0 {
 		return

@@ -62,8 +62,9 @@ func savedBlobs(m record.Manifest) []record.Blob {
 	return append(receipt.Outputs(m), m.State.Blobs()...)
 }
 
-// StoreState is like StoreOutputs for a receipt that ends as record.Saved. It fails unless the gateway has the
-// snapshot, because once the lease is settled, the service's caller discards the calls that could rebuild that state.
+// StoreState downloads and verifies the snapshot of a receipt that ends as record.Saved, and returns its manifest,
+// which is empty if the receipt saves no state. It fails unless the gateway has the snapshot, because once the lease is
+// settled, the service's caller discards the calls that could rebuild that state.
 func (s *Service) StoreState(
 	ctx context.Context, j Job, run receipt.Run, r record.Receipt,
 ) (m record.Manifest, _ error) {

@@ -147,6 +147,7 @@ func (k *Tracker) load() table {
 	return t
 }
 
+// save writes the period's uptime to disk, so that it survives a restart. It only logs a failure.
 func (k *Tracker) save(t table) {
 	if t.Nodes = t.sorted(1); k.env.Dir == "" || len(t.Nodes) == 0 {
 		return

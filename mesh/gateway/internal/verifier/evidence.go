@@ -26,8 +26,8 @@ var (
 	errWrongState  = errors.New(check.WhyWrongState)
 )
 
-// collectsFirst reports whether to collect the evidence before recomputing anything. That is done if the verdict is
-// likely to take long, so that the provider need not stay online until then.
+// collectsFirst reports whether to collect the evidence before recomputing anything. The gateway does so if the verdict
+// is likely to take long, so that the provider need not stay online until then.
 func (c *checkCase) collectsFirst() bool {
 	r := c.Receipt.Value
 	needsNoStates := !c.committed && r.Usage.Work >= delegatedWork

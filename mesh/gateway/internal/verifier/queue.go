@@ -143,6 +143,7 @@ func (v *Service) runCases(ctx context.Context) {
 	}
 }
 
+// runCase runs a check or an audit, and then removes it from the queue unless ctx has ended.
 func (v *Service) runCase(ctx context.Context, c *pendingCase) {
 	if c.kind == kindCheck {
 		v.runCheck(ctx, c)

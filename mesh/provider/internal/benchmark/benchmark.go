@@ -69,6 +69,7 @@ func Displaced(path, hardware string) string {
 	return fmt.Sprintf("%s.%.8x", path, sha256.Sum256([]byte(hardware)))
 }
 
+// read returns a benchmark file's bytes, unless it exceeds MaxSize. An empty path counts as a missing file.
 func read(path string) ([]byte, error) {
 	if path == "" {
 		return nil, fs.ErrNotExist

@@ -166,6 +166,8 @@ func (t *Table) Expire(now record.Millis) {
 	}
 }
 
+// expired returns the blob lists of the jobs whose retention is over, even if they ran for as long as their terms
+// allow.
 func (t *Table) expired(now record.Millis) (due []list) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -22,7 +22,8 @@ import (
 // trace that leads to it, signs a receipt, and waits for the renewal. The service goes on meanwhile, and the node then
 // forgets the calls up to that snapshot. This file keeps the state of the chain, and handover.go signs its receipts.
 
-// A chain holds what a durable service's run has done since its current lease began.
+// A chain is the sequence of leases under which one run of a durable service goes on. Each snapshot ends a lease, and
+// the gateway renews it with the next. The chain holds what the run has done since its current lease began.
 type chain struct {
 	run *run
 	// ctx ends interimUpload later than the run's context, so that a run whose device is reclaimed can still hand over
@@ -89,6 +90,8 @@ func (r *run) startChain(from record.Snapshot) error {
 	return nil
 }
 
+// readReplies returns the number of calls that a durable service had taken at a snapshot, and the replies stored in it.
+// Both are zero if there is no snapshot.
 func (r *run) readReplies(s record.Snapshot) (calls uint64, replies [][]byte, _ error) {
 	if s.Blob.Size == 0 {
 		return 0, nil, nil

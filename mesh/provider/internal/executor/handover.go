@@ -24,7 +24,9 @@ import (
 // handOverPause is the time between a failed handover and the next try.
 const handOverPause = time.Second
 
-// handOverAll ends a lease at each snapshot, until the chain's context is cancelled.
+// handOverAll hands a durable service's snapshots to the gateway as they appear, skipping any that a newer one has
+// replaced. Each ends the current lease, and the run goes on under a renewed one. It returns when a lease is not
+// renewed or c.ctx is cancelled.
 func (c *chain) handOverAll() {
 	for {
 		select {
@@ -47,7 +49,8 @@ func (c *chain) handOverAll() {
 	}
 }
 
-// handOver ends the current lease at a snapshot, and reports whether the lease has been renewed.
+// handOver uploads a snapshot to the gateway, ends the current lease there with a receipt, and reports whether the
+// lease has been renewed. It retries a failed upload until c.ctx is cancelled.
 func (c *chain) handOver(s *savedState) bool {
 	ex, l := c.run.ex, c.run.l
 	for hasWarned := false; ; hasWarned = true {

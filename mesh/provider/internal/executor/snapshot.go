@@ -119,6 +119,7 @@ func (r *run) save(e sandbox.Event) {
 	}
 }
 
+// send uploads the latest snapshot, and repeats that for as long as a newer one has appeared in the meantime.
 func (r *run) send() {
 	for {
 		r.mu.Lock()
@@ -172,6 +173,7 @@ func (r *run) startResending() {
 	})
 }
 
+// uploadLatest waits for any upload in progress, and then uploads the run's newest snapshot. It only logs a failure.
 func (r *run) uploadLatest(ctx context.Context) {
 	if r.uploading.Acquire(ctx, 1) != nil {
 		return
@@ -207,7 +209,8 @@ func (r *run) uploadLast(ctx context.Context) {
 	}
 }
 
-// uploadSnapshot uploads a snapshot to a gateway and then announces it.
+// uploadSnapshot uploads a snapshot to a gateway, and then announces it in a lease event. It also releases the older
+// snapshots that this one supersedes: they are retired, or only made the first to be evicted if a check may need them.
 func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s record.Snapshot) error {
 	g, ok := r.ex.env.Mesh().Gateway(gateway)
 	if !ok {

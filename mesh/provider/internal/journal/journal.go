@@ -105,6 +105,8 @@ func readEntries(path string, into map[record.Ref]Entry) (end int64, err error) 
 	return scanEntries(bufio.NewReader(f), func(n Entry) { into[n.Lease.Ref()] = n })
 }
 
+// scanEntries calls each for every entry up to the first one that is incomplete or damaged, and returns the offset at
+// which the valid entries end. Only a failure to read is an error.
 func scanEntries(r io.Reader, each func(Entry)) (end int64, err error) {
 	for {
 		var head [entryHeaderSize]byte
@@ -175,6 +177,8 @@ func (j *Journal) Write(n Entry) error {
 	return p.err
 }
 
+// commitLocked appends bytes to the journal and syncs them, after rotating a file that is full. After a failure, the
+// next write starts at the same offset.
 func (j *Journal) commitLocked(b []byte) error {
 	if j.size >= maxFileSize {
 		if err := j.rotateLocked(); err != nil {

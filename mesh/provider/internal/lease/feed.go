@@ -126,6 +126,8 @@ func (l *Lease) newerProgress(sent *wire.LeaseEvent) *wire.LeaseEvent {
 	return l.feed.last
 }
 
+// relay sends a listener the lease's events and heartbeats, and ends with the receipt of the given signed lease. It
+// fills gaps in the standard output from the backlog.
 func (l *Lease) relay(
 	ctx context.Context, signed record.Ref, events chan *wire.LeaseEvent, send func(wire.LeaseEvent) error,
 ) error {

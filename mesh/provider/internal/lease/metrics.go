@@ -25,6 +25,8 @@ type series struct {
 	stride  uint64 // reports for each point
 }
 
+// add records a metric's value. A step of zero stands for the number of earlier reports. Whenever the series reaches
+// wire.MaxPoints, it drops every other point and halves its sampling rate, so it always spans the whole run.
 func (s *series) add(step uint64, value float64) {
 	s.latest = wire.Point{Step: cmp.Or(step, s.reports), Value: value}
 	if s.reports%s.stride == 0 {

@@ -72,8 +72,9 @@ func (l *Lease) Meter(now record.Millis, work record.Work, isRent bool) bool {
 	return l.meterLocked(now, work, isRent)
 }
 
-// MeterSince is like Meter for a run that may span several signed leases. It calls since with what the run had used
-// when the current lease began, and since returns the usage after that. The function since must not block.
+// MeterSince records the work or rent so far of a run that may span several signed leases, and reports whether the run
+// may continue. It calls since with what the run had used when the current lease began, and since returns the usage
+// after that. The function since must not block.
 func (l *Lease) MeterSince(now record.Millis, since func(billed sandbox.Usage) record.Usage) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -110,6 +110,7 @@ func (l *Lease) nextCall(ctx context.Context) (uint64, error) {
 	}
 }
 
+// sendReply streams the large reply to a call, and first waits until that reply has been stored.
 func (s *Server) sendReply(
 	ctx context.Context, l *Lease, q wire.MessageTransfer, accept wire.Accept[wire.TransferReply],
 ) error {

@@ -32,8 +32,9 @@ type Host interface {
 	NoteEvidenceSlot(refusal error)
 	// WorkloadRules returns the owner's workload rules, or nil.
 	WorkloadRules() *workload.Rules
-	// YieldChallenges and IsExact are those of executor.Host.
+	// YieldChallenges stops the gateways' device tests on some devices, except for tests that a job is waiting for.
 	YieldChallenges(record.DeviceSet)
+	// IsExact reports whether all of the devices have passed their self-test.
 	IsExact(record.DeviceSet) bool
 }
 

@@ -36,6 +36,8 @@ func (l *ffmpegLog) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// add reads one line of ffmpeg's log. It keeps the first error that is not harmless, and counts the input's audio
+// tracks.
 func (l *ffmpegLog) add(line string) {
 	match := logLine.FindStringSubmatch(line)
 	if match == nil {

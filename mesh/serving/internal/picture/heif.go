@@ -68,6 +68,8 @@ type heifFacts struct {
 	composed bool
 }
 
+// inspectHEIF reads from a file's metadata, without decoding it, the pixels of its largest image, whether it has alpha,
+// and whether the picture is derived from other images or transformed.
 func inspectHEIF(data []byte) (f heifFacts) {
 	const versionSize = 4
 	meta := skip(findBox(data, "meta"), versionSize)
@@ -99,8 +101,8 @@ func heifCommands(f heifFacts, in, out string) [][]string {
 	return commands
 }
 
-// OpenHEIF is like Open for HEIC and AVIF, which an installed program converts. That takes as much memory as decoding
-// MaxPixels.
+// OpenHEIF has an installed program convert a HEIC or AVIF image, and opens the result. The conversion takes as much
+// memory as decoding MaxPixels.
 func OpenHEIF(ctx context.Context, data []byte) (*File, error) {
 	facts := inspectHEIF(data)
 	switch {
@@ -124,6 +126,7 @@ func OpenHEIF(ctx context.Context, data []byte) (*File, error) {
 	return f, err
 }
 
+// convertHEIF returns an image as JPEG, or as PNG if it has alpha, from the first installed program that can decode it.
 func convertHEIF(ctx context.Context, data []byte, facts heifFacts) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, heifTimeout)
 	defer cancel()

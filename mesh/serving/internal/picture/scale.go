@@ -42,6 +42,7 @@ func bytesPerPixel(data []byte, format string, c image.Config) float64 {
 	return worstBytesPerPixel
 }
 
+// jpegBytesPerPixel estimates the memory that decoding a JPEG takes for each pixel.
 func jpegBytesPerPixel(h jpegHeaders, c image.Config) float64 {
 	const lumaAt, cbAt, crAt, notSampled, coefficientSize = 7, 10, 13, 0x11, 4
 	samples := 3.0

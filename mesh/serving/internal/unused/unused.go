@@ -84,6 +84,8 @@ func (w *walker) value(prefix string, t reflect.Type) (isNull bool) {
 	return first == nil
 }
 
+// members reads the members of a JSON object, and notes those that fields lacks or that are repeated, unless they are
+// null.
 func (w *walker) members(prefix string, fields map[string]reflect.Type) {
 	var seen []string
 	for !w.failed && w.in.More() {
