@@ -445,6 +445,8 @@ func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err 
 	return nil, l.guard.checkRead(err)
 }
 
+// accountsOf returns an owner's accounts with the balances that they had when the log had the given size. It omits the
+// accounts whose Balance was the zero value.
 func (l *Ledger) accountsOf(owner record.NodeID, size uint64) (out []Account, _ error) {
 	for k := account.Tenant; k <= account.Mint; k++ {
 		id := account.ID{Kind: k, Owner: owner}

@@ -21,7 +21,7 @@ import (
 
 // kernelsOff is the content of that file.
 type kernelsOff struct {
-	// Hardware and FastKernels are those of the workers' Hello.
+	// Hardware and FastKernels identify the device model and the code of its fast kernels, as in the workers' Hello.
 	Hardware    string `json:"hardware"`
 	FastKernels string `json:"fast_kernels"`
 	// Changed is when a kernel was last turned off.

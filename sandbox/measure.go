@@ -48,6 +48,8 @@ func (d *Device) Measure(
 	}
 }
 
+// measureOnce runs one benchmark in a worker, and returns the worker's Hello and the encoded result. With isolates, the
+// worker at first runs each command alone, so that a failure can be blamed on a kernel.
 func (d *Device) measureOnce(
 	ctx context.Context, limit time.Duration, isolates bool, report func(frame.Measured),
 ) (frame.Hello, []byte, error) {
@@ -71,8 +73,9 @@ func (d *Device) measureOnce(
 // Paths lists the backends that could run kernels on this machine, best first. Each NVIDIA GPU must pass a Check.
 func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) { return p.Inspect(ctx, nil) }
 
-// Inspect is like Paths. If holding is not nil, it also fills in Path.Denied, and calls holding for each GPU that
-// works, while the worker with the given process ID has a context on it. The calls are concurrent.
+// Inspect lists the backends that could run kernels on this machine, as Paths does. If holding is not nil, it also
+// fills in Path.Denied, and calls holding for each GPU that works, while the worker with the given process ID has a
+// context on it. The calls are concurrent.
 func (p *Pool) Inspect(ctx context.Context, holding func(device string, pid int)) ([]frame.Path, error) {
 	paths, err := p.List(ctx)
 	var wg sync.WaitGroup
@@ -177,7 +180,8 @@ func (w *worker) measure(q frame.Measure, report func(frame.Measured)) (frame.Me
 	return w.measureSteps(q, most, report)
 }
 
-// measureSteps is like measure, and accepts at most the given number of frames.
+// measureSteps sends a benchmark request to the worker, passes each progress frame to report, and returns the final
+// frame. It fails if the worker sends more than most frames.
 func (w *worker) measureSteps(q frame.Measure, most int, report func(frame.Measured)) (frame.Measured, error) {
 	if err := w.conn.Send(frame.TypeMeasure, 0, q); err != nil {
 		return frame.Measured{}, errors.Join(ErrWorkerLost, err)

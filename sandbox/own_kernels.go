@@ -10,11 +10,11 @@ import (
 )
 
 // ErrNoOwnKernels is wrapped by the error of TestOwnKernels for a device that works, but lacks something that own
-// kernels need.
+// kernels need. Own kernels are the custom kernels that a tenant writes and embeds in its module.
 var ErrNoOwnKernels = errors.New("the device cannot run own kernels")
 
-// TestOwnKernels has a dedicated worker compare the device's compiler of own kernels with the CPU. A compiler that
-// crashes or hangs therefore fails no other test.
+// TestOwnKernels checks that custom kernels, as tenants write them, give the same results on the device as on the CPU.
+// It runs in a dedicated worker, so that a kernel compiler that crashes or hangs fails no other test.
 func (d *Device) TestOwnKernels(ctx context.Context) error {
 	_, end, err := d.test(ctx, frame.Measure{OwnKernels: true}, nil)
 	if err == nil && end.Lacks != "" {

@@ -174,8 +174,9 @@ func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
 	return cmp.Or(f.setDraw(t, l, d), f.releaseUnlessDisputed(t, l))
 }
 
-// releaseUnlessDisputed is like releaseWithheld. From LevelTeam on, it leaves pay that a challenge has frozen to the
-// end of that dispute.
+// releaseUnlessDisputed pays out what was withheld until a lease's check, unless the result is refunded. From LevelTeam
+// on, if the lease has an open dispute, it records the amount in that dispute instead, to be settled when the dispute
+// ends.
 func (f *Effects) releaseUnlessDisputed(t entryContext, l Lease) error {
 	var d Dispute
 	level, err := levelOf(t)

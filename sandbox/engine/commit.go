@@ -117,8 +117,9 @@ func (r *run) writeLiveContents(w io.Writer, g api.Module, s snapshot.State, fil
 	return r.writeBuffers(w, s.Device, func(uint64) error { return nil })
 }
 
-// resumeAtCommitment discards those fields of a restored state that its commitment does not cover, and that could
-// excuse a difference.
+// resumeAtCommitment prepares a recomputation that starts from a state which the checked provider has supplied. It
+// resets what the state's commitment does not cover, and what the provider could therefore forge to explain why the
+// recomputation differs from its run: the trace's size, the flag that a resource ran short, and the scratch buffers.
 func (r *run) resumeAtCommitment() error {
 	s := &r.tracer.committed
 	s.Size, s.Constrained = s.Used, false

@@ -58,6 +58,8 @@ func (s *requestState) markScratch(b kernel.Buffer) error {
 	return nil
 }
 
+// appendToOutput registers a range of a device buffer to be appended to a file under /out, and counts its bytes as
+// moved. It fails if the file or the range does not exist.
 func (r *run) appendToOutput(path []byte, from snapshot.Appended) error {
 	file := r.sys.fs.outputFile(string(path[:min(len(path), maxPath+1)]))
 	switch {
@@ -129,6 +131,8 @@ func (s *requestState) saveTo(state *snapshot.State) {
 	state.Scratch, state.Appended = slices.Sorted(maps.Keys(s.scratch)), s.appended
 }
 
+// restoreRequests repeats the guest's device requests that a snapshot lists: its scratch buffers, and the ranges that
+// it has appended to outputs.
 func (r *run) restoreRequests(state snapshot.State) (err error) {
 	for _, b := range state.Scratch {
 		err = errors.Join(err, r.gpu.requests.markScratch(b))

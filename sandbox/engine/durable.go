@@ -136,6 +136,8 @@ func (r *run) awaitCall(ctx context.Context, m *module, g api.Module) error {
 	return nil
 }
 
+// saveWhileIdle takes any snapshot that is due while a durable service waits for a call. It returns an error if the run
+// must end.
 func (r *run) saveWhileIdle(ctx context.Context, m *module, g api.Module) error {
 	switch {
 	case r.shouldStop():

@@ -73,7 +73,8 @@ func (r *run) watchForStop() (release func()) {
 	}
 }
 
-// stopAfterStep is like stop, but lets a run that can be saved finish its step. Any goroutine may call it.
+// stopAfterStep ends the run after its current step, or without that wait if the run cannot be saved. A step that seems
+// to hang is interrupted. Any goroutine may call it.
 func (r *run) stopAfterStep(end sandbox.End, why string) {
 	l := &r.last
 	l.mu.Lock()

@@ -58,6 +58,8 @@ func (r *run) nextCall(mem api.Memory, ptr, capacity uint64) uint64 {
 	return size
 }
 
+// takeCall makes the offered request the durable service's current call, and passes it through the trace. It stops the
+// run if the request's envelope is invalid.
 func (r *run) takeCall() {
 	d := r.task.durable
 	r.idle(r.spec.Timeout(), func() {}) // A recomputation counts the longest wait that the earlier run can have had.
@@ -104,7 +106,8 @@ func (r *run) readRequest(p []byte, offset uint64) error {
 	return nil
 }
 
-// readRange is like readFull, but lets a reader make use of the fact that the whole range exists.
+// readRange fills p from an offset, or returns an error. It prefers the reader's method ReadRange, which can request
+// the whole range at once.
 func readRange(from io.ReaderAt, p []byte, offset int64) error {
 	if ranged, ok := from.(interface{ ReadRange([]byte, int64) error }); ok {
 		return ranged.ReadRange(p, offset)

@@ -10,6 +10,7 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
+// header returns the header of this run's transcript, which identifies the module, the Spec and the devices.
 func (t *recorder) header(module [32]byte) (h transcript.Header, err error) {
 	h = transcript.Header{Ran: t.r.eng.cfg.Ran, Module: module}
 	if h.Spec, err = canonical.Marshal(recordedSpec(t.r.spec)); err == nil {

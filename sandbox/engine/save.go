@@ -132,7 +132,8 @@ func (r *run) state(ctx context.Context, m *module, g api.Module) (snapshot.Stat
 	return s, files, err
 }
 
-// guestState is like state, but leaves out the streams and the log.
+// guestState returns the run's snapshot State without its streams and its log. It also returns the file system nodes
+// that hold the file contents, in the same order as State.Files.
 func (r *run) guestState(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
 	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
 		Full:    r.events.log.full,

@@ -9,7 +9,8 @@ import (
 // reportInterval is the most work that a killed worker leaves without a trace, unless it was waiting for its device.
 const reportInterval = time.Second
 
-// reportIfDue is like report, but does nothing if that was called recently or would wait for the device.
+// reportIfDue sends the trace so far to the Host, at most once in each reportInterval. It does nothing in a
+// recomputation, or if it would have to wait for the device.
 func (t *tracer) reportIfDue() {
 	if t != nil && t.again == nil && len(t.deferred) == 0 && time.Since(t.reported) >= reportInterval {
 		t.report()

@@ -112,7 +112,7 @@ type Leave struct {
 type Request struct {
 	ID    uint32 `cbor:"1,keyasint"`
 	Bytes []byte `cbor:"2,keyasint"`
-	// Signature is that of sandbox.Request.
+	// Signature, unless it is empty, follows the request in the run's trace; see sandbox.Request.
 	Signature []byte `cbor:"3,keyasint,omitempty"`
 }
 

@@ -39,7 +39,8 @@ func (c *Conn) Send(t Type, run uint32, body any) error {
 	return c.SendWhen(t, run, body, func(int) error { return nil })
 }
 
-// SendWhen is like Send, but first calls ready with the size of the encoded body, and gives up if that fails.
+// SendWhen encodes a body, calls ready with its size, and then writes the frame. If ready returns an error, SendWhen
+// returns that error and sends nothing.
 func (c *Conn) SendWhen(t Type, run uint32, body any, ready func(size int) error) error {
 	b, _ := c.bodies.Get().(*bytes.Buffer)
 	if b == nil {

@@ -46,7 +46,7 @@ func Build(t testing.TB, pkg string, flags ...string) []byte {
 	return bytes.Clone(module)
 }
 
-// Example is like Build for a package in wasm-examples, such as "hello".
+// Example returns a package in wasm-examples, such as "hello", built for wasip1 by Build.
 func Example(t testing.TB, name string, flags ...string) []byte {
 	t.Helper()
 	module := strings.TrimSuffix(reflect.TypeFor[guest]().PkgPath(), "/sandbox/sandboxtest")

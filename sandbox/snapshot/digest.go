@@ -139,6 +139,8 @@ func Opens(ctx context.Context, r io.Reader, want trace.Commitment) (bool, error
 	return err == nil && got == want, err
 }
 
+// readCommitment computes the commitment to the snapshot in r from its contents. It returns ErrNoCommitment unless the
+// snapshot states the commitment want, and has the same totals. The caller must compare the digests.
 func readCommitment(ctx context.Context, r io.Reader, want trace.Commitment) (trace.Commitment, error) {
 	in, s, err := NewReader(r)
 	if err != nil {

@@ -21,8 +21,8 @@ type State struct {
 	// Constrained is set if the node ran out of a resource that another node may have, so that runs may differ.
 	Constrained bool `cbor:"6,keyasint,omitempty"`
 
-	// Size is the number of bytes of events. A recomputation counts those that the module has used, and reports Max if
-	// the next one would be too large. That of an older release, which compares no reads, counts none.
+	// Size is the number of bytes of events. A recomputation counts those that the module has used, and reports Max if the
+	// next one would be too large. A recomputation by an older release, which compares no reads, counts none.
 	Size       uint64   `cbor:"7,keyasint,omitempty"`
 	NextSample uint64   `cbor:"8,keyasint,omitempty"`  // kernel effort at which the next sample is taken
 	Info       [32]byte `cbor:"9,keyasint,omitzero"`   // hash of the last Info event
@@ -38,7 +38,8 @@ type State struct {
 
 	Committed  Commitment `cbor:"14,keyasint,omitzero"`  // the last one
 	NextCommit uint64     `cbor:"15,keyasint,omitempty"` // effort below which the state is too large for the next one
-	// Used is like the Size of a recomputation, but is the same in the original run.
+	// Used is the number of bytes of events that the module has used. Unlike Size, it is the same in the original run and
+	// in a recomputation.
 	Used uint64 `cbor:"16,keyasint,omitempty"`
 }
 

@@ -61,8 +61,8 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 
 // reportFaults makes the worker fail when one of its devices does.
 func (w *process) reportFaults(d *gpu.Device, index uint8) {
-	// A device without a driver, which is the CPU, fails only if the tenant exceeds the host's limit of memory. That is
-	// no fault of the device.
+	// A device without a driver, which is the CPU, fails only if the tenant exceeds the host's limit of memory. Such a
+	// failure is no fault of the device.
 	isBehindDriver := hasDriver(d.Info().Backend)
 	d.OnFault(func(why error) {
 		if inCompiler := errors.Is(why, gpu.ErrCompiler); inCompiler || isBehindDriver {
