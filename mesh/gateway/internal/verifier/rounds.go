@@ -57,7 +57,7 @@ func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 		case v.env.Now() > c.due && time.Since(begin) >= wire.EvidenceRetry:
 			c.entry.Checker = record.NodeID{}
 			owesNothing := v.isDelivered(c.entry.Lease) || v.env.IsTeam() // A team looks for faulty devices, not for cheats.
-			c.verdict = overdueVerdict(owesNothing, c.isContradicted(), err)
+			c.verdict = overdueVerdict(owesNothing, c.isContradicted(), err, c.verdict.Cause)
 			return true
 		}
 		v.postpone(c, err)
@@ -134,17 +134,20 @@ func (v *Service) postpone(c *checkCase, why error) {
 	}
 }
 
-// overdueVerdict returns the verdict on a lease that is still undecided at its deadline. The error why is the reason
-// that its last round gave. If the provider has delivered its evidence and nobody contradicts it, the provider is not
-// to blame for the unfinished check, which counts as skipped.
-func overdueVerdict(delivered, contradicted bool, why error) check.Verdict {
+// overdueVerdict returns the verdict on a lease that is still undecided at its deadline. The error why and the cause,
+// which may be empty, are those of its last round. If the provider has delivered its evidence and nobody contradicts
+// it, the provider is not to blame for the unfinished check, which counts as skipped.
+func overdueVerdict(delivered, contradicted bool, why error, cause check.Cause) check.Verdict {
 	switch {
 	case !delivered && errors.Is(why, errUndelivered):
 		return check.Verdict{Result: record.CheckFailed, Why: why.Error()}
 	case !delivered || contradicted:
 		return check.Verdict{Result: record.CheckSuspect, Why: why.Error()}
 	}
-	return check.Verdict{Result: record.CheckSkipped, Why: why.Error(), Cause: check.TooLarge}
+	if cause == "" || cause == check.Overloaded { // No checker has had the time in all the rounds.
+		cause = check.TooLarge
+	}
+	return check.Verdict{Result: record.CheckSkipped, Why: why.Error(), Cause: cause}
 }
 
 // retainPending keeps the data of slow checks from expiring, so that a short retention cannot end a check.

@@ -24,8 +24,20 @@ func TestVerdictAtTheDeadline(t *testing.T) {
 		"an objection stands":    {true, true, noChecker, record.CheckSuspect},
 		"delivered to a standby": {true, false, errUndelivered, record.CheckSkipped},
 	} {
-		if got := overdueVerdict(tc.delivered, tc.contradicted, tc.why).Result; got != tc.want {
+		if got := overdueVerdict(tc.delivered, tc.contradicted, tc.why, "").Result; got != tc.want {
 			t.Errorf("%s: %v, want %v", name, got, tc.want)
+		}
+	}
+}
+
+func TestSkipAtTheDeadlineKeepsItsCause(t *testing.T) {
+	for last, want := range map[check.Cause]check.Cause{
+		check.Undecided:  check.Undecided,
+		check.Overloaded: check.TooLarge,
+		"":               check.TooLarge,
+	} {
+		if got := overdueVerdict(true, false, errors.New("the provider is away"), last).Cause; got != want {
+			t.Errorf("after a round with the cause %q, the cause is %q, want %q", last, got, want)
 		}
 	}
 }
