@@ -165,8 +165,8 @@ func (o *call) weightStreams(int) {
 }
 
 // takeRuns claims a run of columns for each lane, and returns the first column and the length of a run. Runs get
-// shorter as the columns run out, so that all threads finish together. Their length is odd, so that the lanes' addresses
-// do not fall into the same cache set.
+// shorter as the columns run out, so that all threads finish together. Their length is odd, so that the lanes'
+// addresses do not fall into the same cache set.
 func (o *call) takeRuns(lanes int) (lo, run int) {
 	left := o.p.n - int(o.nextColumn.Load())
 	run = max(1, min(streamLength, left/lanes/(o.threads+1)))
