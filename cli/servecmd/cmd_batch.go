@@ -60,6 +60,8 @@ type batchSummary struct {
 	Sent   int     `json:"sent"` // to the model by this run
 	Failed int     `json:"failed"`
 	Cost   float64 `json:"cost"` // of this run in credits, with loading and rent
+	// Unchecked says that the cost includes a job that no check could cover.
+	Unchecked bool `json:"unchecked"`
 
 	bill sessionBill
 }
@@ -191,6 +193,7 @@ func (t Commands) reportBatch(c *cli.Context, v batchSummary, failures []string)
 	const maxShown = 10
 	v.Failed = len(failures)
 	v.Cost = v.bill.credits
+	v.Unchecked = v.bill.unchecked
 	for _, failure := range failures[:min(v.Failed, maxShown)] {
 		t.State("failed", failure)
 	}

@@ -3,9 +3,11 @@
 package systemtest
 
 import (
+	"bytes"
 	"os"
 	"testing"
 
+	"idlemesh/gpu/model/modeltest"
 	"idlemesh/ledger/record"
 	"idlemesh/sandbox/sandboxtest"
 )
@@ -112,6 +114,23 @@ func TestUncheckedWorkIsSaidToBeSo(t *testing.T) {
 	id := m.detach("hello", "--audit", "none")
 	m.Run(tenant, "job", "wait", id)
 	m.Match(m.Run(tenant, "job", "get", id), `bill .* · unchecked`)
+	m.AwaitOutput(`unchecked results: 1 opted-out\n`, tenant, "mesh", "status")
+}
+
+// TestBatchMarksUncheckedBill expects the mark in the table and in JSON, and only for a replica without checks.
+func TestBatchMarksUncheckedBill(t *testing.T) {
+	t.Parallel()
+	m := newBillingMesh(t)
+	var model bytes.Buffer
+	m.Check(modeltest.WriteScripted(&model, nil, "Paris."))
+	m.Run(tenant, "models", "add", "--name", "tiny", m.WriteFile("tiny.gguf", model.Bytes()))
+	input := m.WriteFile("in.txt", []byte("Where?"))
+	batch := func(output string, flags ...string) string {
+		return m.Run(tenant, append([]string{"batch", "tiny", input, output}, flags...)...)
+	}
+	m.Match(batch("table.jsonl", "--audit", "none"), `cost .* · unchecked`)
+	m.Match(batch("unchecked.jsonl", "--audit", "none", "-o", "json"), `"unchecked": true`)
+	m.Match(batch("checked.jsonl", "-o", "json"), `"unchecked": false`)
 }
 
 const filesModule = "files.wasm"
