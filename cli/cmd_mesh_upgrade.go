@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -46,7 +47,9 @@ func (t commands) upgrade(ctx context.Context, c *cli.Context, cl *client.Client
 	if err != nil {
 		return err
 	}
+	notice := time.AfterFunc(time.Second, func() { t.Hint("wait", "a member has just started, or is slow to answer") })
 	v := upgradeView{Level: level, Latest: record.LatestLevel, Members: cl.Releases(ctx)}
+	notice.Stop()
 	var refusal error
 	if level < v.Latest && !c.Bool("dry-run") {
 		if refusal = checkReleases(v.Members, c.Bool("force")); refusal == nil {

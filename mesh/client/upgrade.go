@@ -23,7 +23,8 @@ type MemberRelease struct {
 	Supports record.Level  `json:"supports_level"` // zero if the member does not respond
 }
 
-// Releases returns the release of every keeper and gateway, and of every provider that a gateway lists.
+// Releases returns the release of every keeper and gateway, and of every provider that a gateway lists. It waits for
+// a gateway that has just started to hear from its providers. A gateway whose list breaks off counts as not responding.
 func (c *Client) Releases(ctx context.Context) []MemberRelease {
 	m := c.Mesh().Value
 	members := map[record.NodeID]*MemberRelease{}
@@ -60,9 +61,12 @@ func (c *Client) Releases(ctx context.Context) []MemberRelease {
 			continue // An older gateway cannot tell which release its providers run.
 		}
 		for p, err := range wire.Stream(ctx, c.endpoint, id, wire.Releases, wire.ReleasesRequest{}) {
-			if err == nil {
+			switch {
+			case err == nil:
 				r := add(p.Node, "provider")
 				r.Supports = max(r.Supports, p.Supports)
+			case members[id].Supports >= record.LatestLevel: // A gateway that is too old must still be reported as such.
+				members[id].Supports = 0
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
@@ -205,5 +206,35 @@ func TestUpgradeTurnsOnStandbys(t *testing.T) {
 			t.Errorf("the releases are %+v", releases)
 		}
 		m.Verify()
+	})
+}
+
+// A gateway forgets its providers when it restarts, and an upgrade must not overlook them.
+//
+// Slow: it simulates a whole mesh.
+func TestRestartedGatewayListsAllReleasesOrCountsAsSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 1}, seller(10, 0))
+		levelOf := func(role string) record.Level {
+			c := m.Client(orFatal(identity.New())(t)) // As in a command, it has no connection from before the restart.
+			for _, r := range c.Releases(t.Context()) {
+				if slices.Contains(r.Roles, role) {
+					return r.Supports
+				}
+			}
+			return 0
+		}
+		time.Sleep(time.Second) // The provider advertises.
+		m.Gate.Stop()
+		m.Gate.Restart()
+		if level := levelOf("provider"); level != record.LatestLevel {
+			t.Errorf("after the gateway's restart, the provider supports level %d", level)
+		}
+		m.Gate.Stop()
+		m.Gate.Restart()
+		time.AfterFunc(5*time.Second, m.Gate.Stop)
+		if level := levelOf("gateway"); level != 0 {
+			t.Errorf("a gateway that stopped before it had listed its providers supports level %d", level)
+		}
 	})
 }

@@ -59,6 +59,7 @@ type Service struct {
 	reservations *reservation.Service
 	rtts         *rtt.Service
 	changed      chan struct{} // signals that the book may have new rounds
+	isSingleNode bool
 
 	// These parts reach the order book only through a bookView. Their own locks may be taken under mu.
 	quotes   *quoter
@@ -94,15 +95,16 @@ func New(e *env.Env, c Config) *Service {
 	}
 	f := &Service{
 		env: e, jobs: c.Jobs, reservations: c.Reservations, rtts: c.RTTs, changed: make(chan struct{}, 1),
-		reporter:   claims.NewReporter(e.Ledger, e.Log),
-		journal:    &auction.Journal{Dir: e.Path("auctions")},
-		modules:    moduleTable{blobs: c.Blobs},
-		admitted:   admissions{env: e},
-		book:       book,
-		offers:     map[record.NodeID]offer{},
-		runHistory: map[program]market.RunHistory{},
-		badges:     badge.NewOnDisk(e.MeshFile, e.Path(leaseIndex)),
-		subjects:   map[record.NodeID]*subject{},
+		isSingleNode: c.SingleNode,
+		reporter:     claims.NewReporter(e.Ledger, e.Log),
+		journal:      &auction.Journal{Dir: e.Path("auctions")},
+		modules:      moduleTable{blobs: c.Blobs},
+		admitted:     admissions{env: e},
+		book:         book,
+		offers:       map[record.NodeID]offer{},
+		runHistory:   map[program]market.RunHistory{},
+		badges:       badge.NewOnDisk(e.MeshFile, e.Path(leaseIndex)),
+		subjects:     map[record.NodeID]*subject{},
 	}
 	view := bookView{f}
 	f.quotes = &quoter{

@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
@@ -68,10 +69,14 @@ func offerOf(c market.Candidate, now record.Millis) wire.Offer {
 	}, c.Evidence)
 }
 
-// releases lists the feature level that each connected provider supports.
+// releases lists the feature level that each connected provider supports. A gateway that has just started first waits
+// for the providers' adverts, because the list decides on an upgrade that cannot be undone.
 func (f *Service) releases(
-	_ context.Context, _ wire.Caller, _ wire.ReleasesRequest, send func(wire.NodeRelease) error,
+	ctx context.Context, _ wire.Caller, _ wire.ReleasesRequest, send func(wire.NodeRelease) error,
 ) error {
+	if !f.isSingleNode && !delay.Sleep(ctx, (f.quotes.graceUntil-f.env.Now()).Duration()) {
+		return ctx.Err()
+	}
 	f.expireOffers(f.env.Now())
 	f.mu.Lock()
 	offers := maps.Clone(f.offers)
