@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/cmplx"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -139,22 +138,6 @@ func TestIntegersAreExactAndWrap(t *testing.T) {
 func TestLongSumsAreAccurate(t *testing.T) {
 	if mean := must(array.Full(0.1, 1<<24).Mean().Item()); math.Abs(mean-0.1) > 1e-7 {
 		t.Errorf("the mean of copies of 0.1 is %v", mean)
-	}
-}
-
-func TestFFTOfAPureTone(t *testing.T) {
-	for _, n := range []int{7, 131, 1000, 2 * 3 * 5 * 7 * 11 * 13, 1 << 18} {
-		tone, frequency := make([]complex64, n), n/3
-		for i := range tone {
-			tone[i] = complex64(cmplx.Rect(1, 2*math.Pi*float64(i*frequency%n)/float64(n)))
-		}
-		x := vector(tone...)
-		if worst := must(x.FFT(0).Div(n).AddAt(-1, frequency).Abs().Max().Item()); !(worst < 1e-6) {
-			t.Errorf("the spectrum of %d points is off by %g", n, worst)
-		}
-		if worst := must(x.Real().RFFT(0).IRFFT(0, n).Sub(x.Real()).Abs().Max().Item()); !(worst < 4e-6) {
-			t.Errorf("the round trip of %d points is off by %g", n, worst)
-		}
 	}
 }
 

@@ -8,6 +8,7 @@
 //
 //   - The length is a product of radices, so the index of a time or a frequency has one digit for each radix.
 //   - A stage transforms one digit of time into one digit of frequency.
+//   - The early stages are all but the last, and the span is the product of their radices.
 //   - A part is the real or the imaginary part.
 package fourier
 
@@ -68,6 +69,27 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	if !ok {
 		return p.bluestein(t, x)
 	}
+	var z *lazy.Tensor
+	if plan, ok := p.planReal(t, x, radices, last); ok {
+		z = plan.apply(x)
+	} else {
+		z = p.applyComplex(t, x, radices, last)
+	}
+	rows := x.Re.Shape()[0]
+	z = z.Reshape(rows, t.parts(), z.Len()/(rows*t.parts()))
+	part := func(i int) *lazy.Tensor { return z.Range(1, i, i+1).Range(2, 0, t.Outputs).Reshape(rows, t.Outputs) }
+	if t.OnlyReal {
+		return Complex{Re: part(0)}
+	}
+	return Complex{part(0), part(1)}
+}
+
+// isLong reports whether a transform has several stages before its last.
+func isLong(radices []int) bool { return len(radices) > 1 }
+
+// applyComplex transforms the rows of x without using any symmetry. The axes of the result are the rows, the parts and
+// the frequencies.
+func (p *Planner) applyComplex(t Transform, x Complex, radices []int, last int) *lazy.Tensor {
 	// The axes of z are: the rows, the frequency digits that earlier stages have computed, the part, the digit of time
 	// that the next stage sums over, and the remaining digits of time.
 	all := append(slices.Clone(radices), last)
@@ -75,23 +97,17 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	z := p.arrange(x, t.N/all[0])
 	for i, radix := range radices {
 		parts, digits, rest := z.Shape()[2], z.Shape()[3], z.Shape()[4]
-		weights := p.cached(t, z, func() *lazy.Tensor {
+		weights := p.cached(stageOf(t, z), func() *lazy.Tensor {
 			return p.stage(t, radices[:i], radix).Range(3, 0, parts).Range(4, 0, digits).Reshape(done, 2*radix, parts*digits)
 		})
 		z = weights.MatMul(z.Reshape(rows, done, parts*digits, rest))
 		done *= radix
 		z = z.Reshape(rows, done, 2, all[i+1], rest/all[i+1])
 	}
-	if len(radices) <= 1 {
-		z = p.finishShort(t, z, radices, last)
-	} else {
-		z = p.finishLong(t, z, radices, last)
+	if isLong(radices) {
+		return p.finishLong(t, z, radices, last)
 	}
-	part := func(i int) *lazy.Tensor { return z.Range(1, i, i+1).Range(2, 0, t.Outputs).Reshape(rows, t.Outputs) }
-	if t.OnlyReal {
-		return Complex{Re: part(0)}
-	}
-	return Complex{part(0), part(1)}
+	return p.finishShort(t, z, radices, last)
 }
 
 // arrange lays x out for the first stage, in which each value of the first digit of time covers the given number of
@@ -144,7 +160,7 @@ func (t Transform) lastWeights(stage, z *lazy.Tensor) *lazy.Tensor {
 // finishShort runs the last stage like the others, except that each butterfly takes all rows at once. The axes of the
 // result are the rows, the parts and the frequencies.
 func (p *Planner) finishShort(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
-	weights := p.cached(t, z, func() *lazy.Tensor { return t.lastWeights(p.stage(t, earlier, radix), z) })
+	weights := p.cached(stageOf(t, z), func() *lazy.Tensor { return t.lastWeights(p.stage(t, earlier, radix), z) })
 	rows, done, depth := z.Shape()[0], z.Shape()[1], weights.Shape()[2]
 	z = z.Reshape(rows, done, depth).Transpose(1, 0, 2).MatMul(weights.Transpose(0, 2, 1))
 	return z.Transpose(1, 2, 0).Reshape(rows, t.parts(), z.Len()/(rows*t.parts()))
@@ -154,7 +170,7 @@ func (p *Planner) finishShort(t Transform, z *lazy.Tensor, earlier []int, radix 
 // therefore applies the twiddle factors to z. Its matmul also transposes z, which puts the frequencies in order. The
 // axes of the result are the rows, the real and imaginary parts, and the frequencies.
 func (p *Planner) finishLong(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
-	weights := p.cached(t, z, func() *lazy.Tensor { return t.lastWeights(p.stage(t, nil, radix), z) })
+	weights := p.cached(stageOf(t, z), func() *lazy.Tensor { return t.lastWeights(p.stage(t, nil, radix), z) })
 	rows, done := z.Shape()[0], z.Shape()[1]
 	z = z.Reshape(slices.Concat([]int{rows}, earlier, []int{2 * radix})...)
 	z = z.Transpose(append(descending(len(earlier)+1), len(earlier)+1)...).Reshape(done, rows, 2*radix)

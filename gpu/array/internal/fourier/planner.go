@@ -14,7 +14,7 @@ type Planner struct {
 	graph *lazy.Graph
 
 	mu        sync.Mutex
-	weights   map[stageKey]*lazy.Tensor
+	weights   map[any]*lazy.Tensor // by stageKey or realKey
 	cachedLen int
 }
 
@@ -24,16 +24,28 @@ type stageKey struct {
 	done, parts, digits int
 }
 
-// NewPlanner returns a planner for the tensors of a graph.
-func NewPlanner(g *lazy.Graph) *Planner {
-	return &Planner{graph: g, weights: map[stageKey]*lazy.Tensor{}}
+// stageOf returns the key of the stage of t that reads z.
+func stageOf(t Transform, z *lazy.Tensor) stageKey {
+	return stageKey{t, z.Shape()[1], z.Shape()[2], z.Shape()[3]}
 }
 
-// cached returns the weights for the stage of t that reads z, and builds them if necessary.
-func (p *Planner) cached(t Transform, z *lazy.Tensor, build func() *lazy.Tensor) *lazy.Tensor {
+// A realKey names the weights or the positions of one step of a realPlan. The number tells apart the tensors that have
+// the same name.
+type realKey struct {
+	Transform
+	name   string
+	number int
+}
+
+// NewPlanner returns a planner for the tensors of a graph.
+func NewPlanner(g *lazy.Graph) *Planner {
+	return &Planner{graph: g, weights: map[any]*lazy.Tensor{}}
+}
+
+// cached returns the weights that have the given key, and builds them if necessary.
+func (p *Planner) cached(key any, build func() *lazy.Tensor) *lazy.Tensor {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	key := stageKey{t, z.Shape()[1], z.Shape()[2], z.Shape()[3]}
 	if known := p.weights[key]; known != nil {
 		return known
 	}

@@ -128,6 +128,9 @@ func New(device machine.Device, target machine.Target) *Graph {
 	}
 }
 
+// Target returns the kind of device that the graph's commands should suit.
+func (g *Graph) Target() machine.Target { return g.machine.Target }
+
 // Shape returns the lengths of the axes. The caller must not modify them.
 func (t *Tensor) Shape() []int { return t.shape }
 
