@@ -105,7 +105,10 @@ func (r realPlan) applyStage(stage int, z *lazy.Tensor, rows int) *lazy.Tensor {
 
 // twiddle multiplies vectors that are ordered by frequency by the twiddle factors of the last stage.
 func (r realPlan) twiddle(z *lazy.Tensor, rows int) *lazy.Tensor {
-	return z.Reshape(r.span/2+1, rows, 2*r.last).Rotate(r.multiples(r.turn()/float64(r.N), r.last))
+	angles := r.cached(realKey{r.Transform, "angles", 0}, func() *lazy.Tensor {
+		return r.multiples(r.turn()/float64(r.N), r.last)
+	})
+	return z.Reshape(r.span/2+1, rows, 2*r.last).Rotate(angles)
 }
 
 // gather returns n vectors of z, of which vector i is the one at position source(i). The positions are cached under the
