@@ -27,7 +27,8 @@ func TestFFTOfAPureTone(t *testing.T) {
 // A long real transform has its own algorithm, and a CPU gives it a few rows at a time. The lengths cover even and odd
 // radices in the first and the last stage.
 func TestRealFFTEqualsTheDefinition(t *testing.T) {
-	for _, n := range []int{6000, 8192, 2 * 3 * 5 * 7 * 11 * 13, 19683, 2 * 19683, 2 * 127 * 127, 100_000, 1 << 18, 600_000} {
+	lengths := []int{6000, 8192, 2 * 3 * 5 * 7 * 11 * 13, 19683, 2 * 19683, 2 * 127 * 127, 100_000, 1 << 18, 600_000}
+	for _, n := range lengths {
 		const rows = 7
 		rng, bins := array.NewRandom(n), n/2+1
 		signal := rng.Normal(rows, n)
