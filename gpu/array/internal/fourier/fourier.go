@@ -9,6 +9,7 @@
 //   - The length is a product of radices, so the index of a time or a frequency has one digit for each radix.
 //   - A stage transforms one digit of time into one digit of frequency.
 //   - The early stages are all but the last, and the span is the product of their radices.
+//   - A transform is long if it has at least two early stages.
 //   - A part is the real or the imaginary part.
 package fourier
 
@@ -84,7 +85,7 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	return Complex{part(0), part(1)}
 }
 
-// isLong reports whether a transform has several stages before its last.
+// isLong reports whether the radices of the early stages are those of a long transform.
 func isLong(radices []int) bool { return len(radices) > 1 }
 
 // applyComplex transforms the rows of x without using any symmetry. The axes of the result are the rows, the parts and

@@ -12,12 +12,12 @@ import (
 // reverse order, with transposed weights.
 //
 // A vector is the input of one butterfly of the last stage. It belongs to one row and one frequency below the span.
-// Each step needs the vectors in another order:
+// Each step needs the vectors in a different order:
 //
 //   - The early stages order them by row, and then by the digit-reversed frequencies that they keep.
 //   - The twiddle factors need them by frequency, up to half of the span, and then by row.
-//   - The last stage needs all frequencies. It has other weights for each half of the span, so it orders them by half,
-//     by row and by frequency.
+//   - The last stage needs all frequencies. It has separate weights for each half of the span, so it orders the
+//     vectors by half, by row and by frequency.
 
 // A realPlan is a long transform between real rows and the lower half of their spectrum.
 type realPlan struct {

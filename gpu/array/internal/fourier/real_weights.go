@@ -31,7 +31,8 @@ func (r realPlan) outputFactors(stage, frequencies int) []float32 {
 	factors := make([]float32, 0, 2*frequencies)
 	for position := range frequencies {
 		re, im := float32(1), float32(1)
-		// A first digit that is its own negative keeps both k and -k, so the inverse would count each of them twice.
+		// If the first digit of a frequency k is zero or half of the radix, the stages keep both k and -k. The inverse
+		// halves them, because it would otherwise count each of them twice.
 		if r.Inverse && stage == 0 && 2*position%r.radices[0] == 0 {
 			re, im = 0.5, 0.5
 		}
@@ -45,8 +46,8 @@ func (r realPlan) outputFactors(stage, frequencies int) []float32 {
 }
 
 // lastStageWeights returns a matrix for each half of the span, whose rows are the parts and then the last digit of
-// frequency. The upper half reads the vectors of the negative frequencies. Its own vectors would be their conjugates,
-// shifted by one in the last digit of frequency.
+// frequency. For a frequency k in the upper half, the stage reads the vector of span-k instead. The matrix for that
+// half therefore conjugates its input, and uses the butterfly's row for the next digit.
 func (r realPlan) lastStageWeights() *lazy.Tensor {
 	return r.cached(realKey{r.Transform, "last stage", 0}, func() *lazy.Tensor {
 		butterfly, digits := r.stage(Transform{N: r.N}, nil, r.last), r.lastDigits()

@@ -59,7 +59,7 @@ type Service struct {
 	reservations *reservation.Service
 	rtts         *rtt.Service
 	changed      chan struct{} // signals that the book may have new rounds
-	isSingleNode bool
+	isSingleNode bool          // No provider on another machine will ever connect.
 
 	// These parts reach the order book only through a bookView. Their own locks may be taken under mu.
 	quotes   *quoter
