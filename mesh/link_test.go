@@ -79,9 +79,6 @@ func natHosts(t *testing.T, kinds ...string) (hosts []*mesh.Endpoint) {
 		link := simnet.NodeBiDiLinkSettings{Latency: 10 * time.Millisecond}
 		sockets = append(sockets, network.NewEndpoint(addr, link))
 	}
-	if err := network.Start(); err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { network.Close() })
 	for _, s := range sockets {
 		c := mesh.Config{Protocols: []string{mesh.Control, mesh.Direct}}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,15 +20,12 @@ import (
 type partitionRouter struct {
 	simnet.PerfectRouter
 	partitioned atomic.Bool
-	join        sync.RWMutex // keeps packets from reaching a link that has not started yet
 }
 
 func (f *partitionRouter) SendPacket(p simnet.Packet) error {
 	if f.partitioned.Load() {
 		return nil // drop the packet
 	}
-	f.join.RLock()
-	defer f.join.RUnlock()
 	_ = f.PerfectRouter.SendPacket(p) // packets to unknown addresses are dropped
 	return nil
 }
@@ -38,18 +34,11 @@ func (f *partitionRouter) SendPacket(p simnet.Packet) error {
 func inSim(t *testing.T, test func(t *testing.T, f *partitionRouter, socket func(host byte) net.PacketConn)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &partitionRouter{}
+		n := &simnet.Simnet{Router: f}
+		t.Cleanup(func() { n.Close() })
 		test(t, f, func(host byte) net.PacketConn {
-			n := &simnet.Simnet{Router: f} // one Simnet per socket, because a Simnet starts all of its links at once
-			f.join.Lock()
-			c := n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7},
+			return n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7},
 				simnet.NodeBiDiLinkSettings{Latency: 10 * time.Millisecond})
-			err := n.Start()
-			f.join.Unlock()
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { n.Close() })
-			return c
 		})
 	})
 }

@@ -41,9 +41,6 @@ func distantStores(
 			simnet.NodeBiDiLinkSettings{Latency: 80 * time.Millisecond})
 	}
 	one, two := socket(1), socket(2)
-	if err := n.Start(); err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { n.Close() })
 	here, a := nodeOn(t, one, "", transport)
 	there, b := nodeOn(t, two, "", transport)

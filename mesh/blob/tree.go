@@ -112,30 +112,13 @@ const simdBytes = guts.MaxSIMD * guts.ChunkSize
 // subtree returns the BLAKE3 tree node for b, which starts at the given chunk index of its blob. The blake3 package's
 // Sum256 is several times slower at these sizes.
 func subtree(b []byte, chunk uint64) guts.Node {
-	if len(b) == simdBytes {
-		return guts.CompressBuffer((*[simdBytes]byte)(b), simdBytes, &guts.IV, chunk, 0)
-	}
-	if len(b) <= guts.ChunkSize {
-		return guts.CompressChunk(b, &guts.IV, chunk, 0)
-	}
-	if len(b) < simdBytes {
-		return padded(b, chunk)
+	if len(b) <= simdBytes {
+		return guts.CompressSlice(b, &guts.IV, chunk, 0)
 	}
 	k := split((len(b)+guts.ChunkSize-1)/guts.ChunkSize) * guts.ChunkSize
 	left := guts.ChainingValue(subtree(b[:k], chunk))
 	right := guts.ChainingValue(subtree(b[k:], chunk+uint64(k/guts.ChunkSize)))
 	return guts.ParentNode(left, right, &guts.IV, 0)
-}
-
-// The padded function is the part of the subtree function that hashes inputs shorter than simdBytes. It has a large
-// stack frame and must not be inlined. Otherwise every new goroutine that hashes a small blob would have to grow its
-// stack.
-//
-//go:noinline
-func padded(b []byte, chunk uint64) guts.Node {
-	var buf [simdBytes]byte
-	copy(buf[:], b)
-	return guts.CompressBuffer(&buf, len(b), &guts.IV, chunk, 0)
 }
 
 func leafBytes(w [8]uint32) leaf {

@@ -379,15 +379,7 @@ func (f *fabric) addr() *net.UDPAddr {
 
 func (f *fabric) socket(t *testing.T, a *net.UDPAddr, delay time.Duration) net.PacketConn {
 	t.Helper()
-	// Each socket gets its own Simnet, because links cannot be added to a Simnet that has started.
 	n := &simnet.Simnet{Router: f}
-	f.mu.Lock() // no packet may reach the link before it is started
-	c := n.NewEndpoint(a, simnet.NodeBiDiLinkSettings{LatencyFunc: f.latency(delay)})
-	err := n.Start()
-	f.mu.Unlock()
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { n.Close() })
-	return c
+	return n.NewEndpoint(a, simnet.NodeBiDiLinkSettings{LatencyFunc: f.latency(delay)})
 }

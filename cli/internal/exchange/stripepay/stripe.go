@@ -18,7 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/stripe/stripe-go/v85"
+	"github.com/stripe/stripe-go/v87"
 
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/ledger/record"
