@@ -21,7 +21,7 @@ func TestRequestIsRefusedAboveItsLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, flag := range []string{text, "@" + path, "-"} {
-			got, err := commands{Terminal: term.Terminal{In: strings.NewReader(text)}}.requestData(flag, limit)
+			got, err := commands{In: strings.NewReader(text)}.requestData(flag, limit)
 			if fits && (err != nil || string(got) != text) || !fits && term.Status(err) != 2 {
 				t.Errorf("%d bytes from %.9q: got %d bytes and the error %v", size, flag, len(got), err)
 			}
@@ -38,7 +38,7 @@ func TestOversizedFileIsRefusedUnread(t *testing.T) {
 	if err := f.Truncate(client.MaxDurableMessage + 1); err != nil {
 		t.Fatal(err)
 	}
-	_, err = commands{Terminal: term.Terminal{In: f}}.requestData("-", client.MaxDurableMessage)
+	_, err = commands{In: f}.requestData("-", client.MaxDurableMessage)
 	if err == nil || !strings.Contains(err.Error(), "limit of 1 GiB") || remainingSize(f) <= client.MaxDurableMessage {
 		t.Errorf("got the error %v, with %d bytes left", err, remainingSize(f))
 	}

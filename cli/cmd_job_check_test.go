@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
@@ -16,7 +15,7 @@ func TestUnfinishedCheckSaysWhatItWaitsFor(t *testing.T) {
 	for want, err := range map[string]error{
 		"<nil>":               waitingError(job, nil, false),
 		"provider's evidence": waitingError(job, []wire.OpenDraw{{}}, false),
-		"for a checker":       waitingError(job, []wire.OpenDraw{{Draw: account.Draw{Delivered: true}}}, false),
+		"for a checker":       waitingError(job, []wire.OpenDraw{{Delivered: true}}, false),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)

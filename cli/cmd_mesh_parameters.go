@@ -195,7 +195,7 @@ func fields(p paramsView) (out [][2]string, err error) {
 		return nil, err
 	}
 	// Splitting is safe because all values are numbers or booleans.
-	for _, f := range strings.Split(strings.Trim(string(b), "{}"), ",") {
+	for f := range strings.SplitSeq(strings.Trim(string(b), "{}"), ",") {
 		key, value, _ := strings.Cut(f, ":")
 		out = append(out, [2]string{strings.Trim(key, `"`), value})
 	}

@@ -64,8 +64,8 @@ func outcomeOf(reason record.Reason, ends ...record.Receipt) outcome {
 	}
 	for i, r := range ends {
 		o.tasks = append(o.tasks,
-			taskOutcome{TaskInfo: wire.TaskInfo{Shard: uint32(i), Price: 2, Rate: 400_000, Entry: uint64(i),
-				Attempt: r.Attempt, Receipt: &record.Signed[record.Receipt]{Value: r}}})
+			taskOutcome{Shard: uint32(i), Price: 2, Rate: 400_000, Entry: uint64(i),
+				Attempt: r.Attempt, Receipt: &record.Signed[record.Receipt]{Value: r}})
 	}
 	return o
 }
@@ -82,7 +82,7 @@ func TestStreamedStdoutMustBeThatOfTheReceipt(t *testing.T) {
 		{wire.Stderr, 2, 0, "<nil>"},
 	} {
 		_, _, f := follow(t, 1, false, wire.JobEvent{Kind: wire.Said, Stream: tc.stream, Data: []byte("not stored")})
-		o := outcomeOf(record.Finished, record.Receipt{Outcome: record.Outcome{End: record.Exited, Attempt: tc.attempt}})
+		o := outcomeOf(record.Finished, record.Receipt{End: record.Exited, Attempt: tc.attempt})
 		if err := f.t.printRemainingOutput(t.Context(), nil, f, o); err != nil {
 			t.Fatal(err)
 		}
@@ -93,11 +93,11 @@ func TestStreamedStdoutMustBeThatOfTheReceipt(t *testing.T) {
 }
 
 func TestOutcomeFailure(t *testing.T) {
-	good, bad := record.Receipt{Outcome: record.Outcome{End: record.Exited}}, record.Receipt{
-		Outcome: record.Outcome{End: record.Exited, Exit: 3},
+	good, bad := record.Receipt{End: record.Exited}, record.Receipt{
+		End: record.Exited, Exit: 3,
 	}
-	late, trap := record.Receipt{Outcome: record.Outcome{End: record.TimedOut}},
-		record.Receipt{Outcome: record.Outcome{End: record.Trapped}}
+	late, trap := record.Receipt{End: record.TimedOut},
+		record.Receipt{End: record.Trapped}
 	noMatch := outcomeOf(record.Expired)
 	noMatch.end.Err = &wire.Error{Code: wire.NoMatch, Text: "no node has 80 GiB"}
 	for name, tc := range map[string]struct {
@@ -129,10 +129,8 @@ func TestOutcomeFailure(t *testing.T) {
 
 func TestBill(t *testing.T) {
 	r := record.Receipt{
-		Outcome: record.Outcome{
-			End: record.Exited, Device: record.Device{Model: "cpu", Simulated: true},
-			Usage: record.Usage{Work: 5e6, Wall: 20, Meter: record.CPUTime},
-		},
+		End: record.Exited, Device: record.Device{Model: "cpu", Simulated: true},
+		Usage: record.Usage{Work: 5e6, Wall: 20, Meter: record.CPUTime},
 	}
 	o := outcomeOf(record.Finished, r, r)
 	want := "0.000004 cr for 10.000 GPU-ms at 0.400 cr/GPU-h (metered by cpu-time) · refunded 0.000006"
@@ -208,7 +206,7 @@ func TestFollowerPaused(t *testing.T) {
 // If the provider's error text equals the end reason, the message contains it only once.
 func TestFailureTextIsNotRepeated(t *testing.T) {
 	r := record.Signed[record.Receipt]{Value: record.Receipt{Outcome: record.Outcome{End: record.Cancelled}}}
-	x := taskOutcome{TaskInfo: wire.TaskInfo{Receipt: &r}, manifest: record.Manifest{Error: record.Cancelled.String()}}
+	x := taskOutcome{Receipt: &r, manifest: record.Manifest{Error: record.Cancelled.String()}}
 	if err := x.failure("j-1", false); err == nil || err.Error() != "j-1: cancelled" {
 		t.Errorf("got %v, want j-1: cancelled", err)
 	}

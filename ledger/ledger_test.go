@@ -98,10 +98,9 @@ func (w *fixture) lease(job record.Signed[record.Job]) record.Signed[record.Leas
 func (w *fixture) settle(lease record.Signed[record.Lease]) *record.Settle {
 	l := lease.Value
 	work := record.Work(100e6)
-	receipt := must(record.Sign(w.provider, record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{
+	receipt := must(record.Sign(w.provider, record.Receipt{Lease: lease.Ref(),
 		Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: record.Exited,
-		Usage: record.Usage{Work: work, Meter: record.CPUTime},
-	}}))
+		Usage: record.Usage{Work: work, Meter: record.CPUTime}}))
 	voucher := must(record.Sign(w.gateway, record.Voucher{
 		Lease: lease.Ref(), N: 1, Amount: min(account.Charge(l.Rate, work), l.Reserve), Work: work,
 		Receipt: receipt.Ref(),

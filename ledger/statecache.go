@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"fmt"
+	"maps"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -128,7 +129,5 @@ func (r *recentStates) keep(used map[string]*state) {
 	if r.young == nil || len(r.young)+len(used) > maxRecent {
 		r.young, r.old = make(map[string]*state, len(used)), r.young
 	}
-	for k, h := range used {
-		r.young[k] = h
-	}
+	maps.Copy(r.young, used)
 }

@@ -81,7 +81,7 @@ type audit struct {
 }
 
 func (l *Ledger) newAudit(r pebble.Reader) *audit {
-	a := &audit{r: r, stateCache: stateCache{states: map[string]*state{}}, lists: map[string]*[]byte{}}
+	a := &audit{r: r, states: map[string]*state{}, lists: map[string]*[]byte{}}
 	a.view = view{mesh: l.mesh.Value, archive: l.archive, get: func(k []byte) ([]byte, error) {
 		if k[0] == 's' { // State must come from the replay, never from the store being audited.
 			if h := a.states[string(k)]; h != nil {

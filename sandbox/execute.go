@@ -119,7 +119,7 @@ func (p *Pool) countResult(r Result, err error) (Result, error) {
 
 // serve begins a run with a frame of the given type, whose body encodes s, and serves the run until it ends.
 func (p *Pool) serve(ctx context.Context, w *worker, first frame.Type, s Spec, h Host, body []byte) (Result, error) {
-	r := &runSession{mailbox: mailbox{wake: make(chan struct{}, 1)}, w: w, h: h, limits: s.Limits,
+	r := &runSession{wake: make(chan struct{}, 1), w: w, h: h, limits: s.Limits,
 		sent:   make(chan struct{}),
 		replay: s.Replay.Size > 0,
 		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcriptLimit(), snapshots: s.Every > 0},

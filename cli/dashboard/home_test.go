@@ -55,7 +55,7 @@ func openHome(t testing.TB, dir string, entries uint64, perJob int) *home {
 }
 
 func newHome(dir string) *home {
-	return &home{User: localnode.User{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}}
+	return &home{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}
 }
 
 func (h *home) start(t testing.TB, refused func(record.NodeID, error)) {
@@ -113,9 +113,8 @@ func (h *home) paidJob(node identity.Key) []record.Entry {
 	bid := must(record.Sign(node, record.Bid{Job: ref, Ask: 1, Expires: expires}))
 	lease := must(record.Sign(node, record.Lease{Bid: bid, Job: ref, Attempt: 1, Rate: record.Credit / 4, Reserve: 20}))
 	receipt := must(record.Sign(node, record.Receipt{
-		Lease: lease.Ref(), Outcome: record.Outcome{
-			Job: ref, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.CPUTime},
-		},
+		Lease: lease.Ref(),
+		Job:   ref, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.CPUTime},
 	}))
 	voucher := must(record.Sign(node, record.Voucher{
 		Lease: lease.Ref(), N: 1, Amount: 10, Work: work, Receipt: receipt.Ref(),

@@ -62,7 +62,7 @@ func tasks(r *http.Request, cl *client.Client) (any, error) {
 	}
 	checks, err := ledgerview.ChecksOf(r.Context(), cl, j, list)
 	names := lookUp(r.Context(), cl, list, func(t wire.TaskInfo) record.NodeID { return t.Node })
-	v := tasksView{jobView: jobView{JobInfo: j}, Tasks: list, Checks: checks, Names: names}
+	v := tasksView{JobInfo: j, Tasks: list, Checks: checks, Names: names}
 	if j.Waiting > 0 && j.Ended == 0 {
 		v.WhyWaiting, _ = cl.WhyWaiting(r.Context(), j.Job) // The job is shown even while it moves to another gateway.
 	}

@@ -102,7 +102,7 @@ func keepers(r *http.Request, cl *client.Client) (any, error) {
 	if all := cl.Mesh().Value.Keepers; len(all) == 1 { // A single keeper runs no Raft group to report on.
 		head, err := cl.Head(r.Context())
 		return []keeperView{
-			{KeeperInfo: wire.KeeperInfo{ID: all[0].Key.ID(), Up: err == nil, Leads: true, Size: head.Size}},
+			{ID: all[0].Key.ID(), Up: err == nil, Leads: true, Size: head.Size},
 		}, nil
 	}
 	list, err := collect(cl.Keepers(r.Context()), math.MaxUint8)

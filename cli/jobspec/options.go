@@ -268,7 +268,7 @@ func Merge(file, flags []Setting) []Setting {
 
 // Read builds a job's options from settings.
 func Read(settings []Setting) (*Options, error) {
-	d := &Options{Request: client.Request{Retries: 3, Preemptions: 2}}
+	d := &Options{Retries: 3, Preemptions: 2}
 	for _, s := range settings {
 		if s.Option == "module" {
 			d.Source = s

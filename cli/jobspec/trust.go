@@ -40,7 +40,7 @@ func setIsolation(d *Options, s Setting) error {
 }
 
 func setProvider(d *Options, s Setting) error {
-	for _, name := range strings.Split(s.Text, ",") {
+	for name := range strings.SplitSeq(s.Text, ",") {
 		name = strings.ToLower(strings.TrimSpace(name))
 		isPrefix := name != "" && len(name) <= 52 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz234567") == ""
 		if !isPrefix && !members.IsName(name) {

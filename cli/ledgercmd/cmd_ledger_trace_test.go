@@ -167,7 +167,7 @@ func (d jobRecords) log(t *testing.T, tamper func(*jobRecords)) *fakeLog {
 	}
 	d.lease = record.Lease{Shard: 1, Attempt: 1, Rate: 800_000, Reserve: 5e5}
 	d.receipt = record.Receipt{
-		Outcome: record.Outcome{Shard: 1, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: 9e11}},
+		Shard: 1, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: 9e11},
 	}
 	d.voucher = record.Voucher{N: 1, Amount: account.Charge(800_000, 9e11), Work: 9e11}
 	d.held, d.adopter = 20_000, key

@@ -241,7 +241,7 @@ func TestPublicPackages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range strings.Fields(string(text)) {
+	for name := range strings.FieldsSeq(string(text)) {
 		if !public[name] {
 			t.Errorf("%s is no longer public, which breaks its importers; keep aliases in its deprecated.go", name)
 		}

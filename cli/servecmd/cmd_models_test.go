@@ -9,7 +9,6 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/catalogue"
-	"idlemesh/mesh/serving/preflight"
 )
 
 func TestModelListFitsTheTerminal(t *testing.T) {
@@ -22,12 +21,9 @@ func TestModelListFitsTheTerminal(t *testing.T) {
 		{"5wq2k7rnd3ab/smollm2-135m-instruct", "apache-2.0", "NVIDIA GeForce RTX 4090", 3, 6},
 	} {
 		views := []modelView{{
-			Entry: catalogue.Entry{Name: row.name, Facts: preflight.Facts{
-				Family: "qwen3", Quantisation: "Q4_K", Licence: row.licence, Memory: 512 << 20,
-			}},
-			Stats: catalogue.Stats{
-				Figures: []catalogue.DeviceStats{{Device: row.device}}, Warm: make([]catalogue.Placement, row.warm),
-			},
+			Name:   row.name,
+			Family: "qwen3", Quantisation: "Q4_K", Licence: row.licence, Memory: 512 << 20,
+			Figures: []catalogue.DeviceStats{{Device: row.device}}, Warm: make([]catalogue.Placement, row.warm),
 		}}
 		columns, shown := listColumns(views), 0
 		for _, c := range columns {

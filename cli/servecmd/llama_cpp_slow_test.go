@@ -81,7 +81,7 @@ func peakMemory(pid int) (mb float64) {
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, list := range lists {
 		children, _ := os.ReadFile(list)
-		for _, child := range strings.Fields(string(children)) {
+		for child := range strings.FieldsSeq(string(children)) {
 			status, _ := os.ReadFile("/proc/" + child + "/status")
 			_, rest, _ := strings.Cut(string(status), "VmHWM:")
 			var kib float64

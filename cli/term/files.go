@@ -23,8 +23,7 @@ func ReadAll(r io.Reader, most int64) ([]byte, error) {
 
 // PlainError removes the name of the system call from a file error.
 func PlainError(err error) error {
-	var p *os.PathError
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*os.PathError](err); ok {
 		return fmt.Errorf("%s: %w", p.Path, p.Err)
 	}
 	return err

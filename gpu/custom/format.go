@@ -72,11 +72,10 @@ type Kernel struct {
 // the kernel has lines. The caller must not modify code afterwards.
 func Open(code []byte) (*Kernel, error) {
 	program, err := wasm.Compile(code)
-	var refusal *wasm.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*wasm.Error](err); ok {
 		return nil, fmt.Errorf("%s%w", heading(code, lineOf(code, refusal.Offsets)), err)
 	}
-	k := &Kernel{Info: Info{Name: program.Name}, code: code, sites: program.Sites}
+	k := &Kernel{Name: program.Name, code: code, sites: program.Sites}
 	for _, t := range program.Arguments {
 		k.Arguments = append(k.Arguments, Type(t))
 	}

@@ -147,10 +147,9 @@ func lease(l record.Lease, b record.Bid) record.Entry {
 func result(l record.Signed[record.Lease]) (record.Receipt, record.Voucher) {
 	const work = 288e6 // This much work costs 20 µcredits at a quarter of a credit per hour.
 	return record.Receipt{
-			Lease: l.Ref(), Outcome: record.Outcome{
-				Job: l.Value.Job, Shard: l.Value.Shard, Attempt: l.Value.Attempt, End: record.Exited,
-				Usage: record.Usage{Work: work},
-			},
+			Lease: l.Ref(),
+			Job:   l.Value.Job, Shard: l.Value.Shard, Attempt: l.Value.Attempt, End: record.Exited,
+			Usage: record.Usage{Work: work},
 		},
 		record.Voucher{Lease: l.Ref(), N: 1, Amount: 20, Work: work}
 }

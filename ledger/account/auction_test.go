@@ -26,7 +26,7 @@ func randomAuction(
 			ID: id, Owner: record.NodeID{byte(1 + r.IntN(3))}, Advert: a, RTT: record.Millis(r.IntN(200)),
 		}
 		bids = append(bids, market.Bid{
-			By: id, Bid: record.Bid{Job: job.Ref(), Ask: a.Ask, Device: a.Device, Expires: now},
+			By: id, Job: job.Ref(), Ask: a.Ask, Device: a.Device, Expires: now,
 		})
 	}
 	tasks, work := make([]market.Task, job.Value.Shards), record.Work(1e9+r.Int64N(3600e9))

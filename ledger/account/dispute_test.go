@@ -31,7 +31,7 @@ func withPayout(t *testing.T, change func(*record.Job, *record.Receipt)) (*memSt
 	m.mesh.Params.Slash, m.mesh.Params.Unbond, m.mesh.Params.Challenge = 500_000, day, 30
 	j := jobTerms()
 	j.Audit, j.Retention = record.AuditAny, 10*day
-	r := record.Receipt{Outcome: record.Outcome{Root: record.Ref{1}}}
+	r := record.Receipt{Root: record.Ref{1}}
 	if change != nil {
 		change(&j, &r)
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"strings"
 	"testing"
@@ -168,9 +169,7 @@ func TestMoney(t *testing.T) {
 			if err := m.post(tc.by, now, tc.e); !errMatches(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
-			for k, v := range tc.want {
-				want[k] = v
-			}
+			maps.Copy(want, tc.want)
 			if got := read(); fmt.Sprint(got) != fmt.Sprint(want) {
 				t.Errorf("balances %v, want %v", got, want)
 			}

@@ -264,10 +264,9 @@ func (p *propertyRun) settle() (want bool, err error) {
 	e, ok := p.signed.settles[text]
 	if !ok {
 		r := record.Receipt{
-			Lease: l.signed.Ref(), Outcome: record.Outcome{
-				Job: l.signed.Value.Job, Shard: uint32(l.shard), Attempt: l.signed.Value.Attempt,
-				End: end, Usage: record.Usage{Work: work},
-			},
+			Lease: l.signed.Ref(),
+			Job:   l.signed.Value.Job, Shard: uint32(l.shard), Attempt: l.signed.Value.Attempt,
+			End: end, Usage: record.Usage{Work: work},
 		}
 		v := record.Voucher{Lease: l.signed.Ref(), N: 1, Amount: record.Amount(paid), Work: work}
 		e = settle(r, v, last)

@@ -279,9 +279,9 @@ func (s *simulation) settle() (bool, error) {
 	if s.n(10) == 0 {
 		pays++
 	}
-	r := record.Receipt{Lease: l.signed.Ref(), Outcome: record.Outcome{Job: l.signed.Value.Job, Shard: uint32(l.shard),
+	r := record.Receipt{Lease: l.signed.Ref(), Job: l.signed.Value.Job, Shard: uint32(l.shard),
 		Attempt: l.signed.Value.Attempt, End: end,
-		Usage: record.Usage{Work: record.Work(work) * workUnit}}}
+		Usage: record.Usage{Work: record.Work(work) * workUnit}}
 	if s.n(5) > 0 {
 		r.Root = record.Ref{1}
 	}

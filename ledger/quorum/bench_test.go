@@ -36,8 +36,8 @@ func (t *jobGenerator) nextJob() []record.Raw {
 	}))
 	work := record.Work(100e6)
 	receipt := must(record.Sign(t.provider,
-		record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{Job: job.Ref(), Attempt: 1, End: record.Exited,
-			Usage: record.Usage{Work: work, Meter: record.CPUTime}}}))
+		record.Receipt{Lease: lease.Ref(), Job: job.Ref(), Attempt: 1, End: record.Exited,
+			Usage: record.Usage{Work: work, Meter: record.CPUTime}}))
 	price := account.Price(t.c.mesh.Value.FeatureLevel(), lease.Value.Rate, work)
 	voucher := must(record.Sign(t.gateway, record.Voucher{Lease: lease.Ref(), N: 1, Work: work, Receipt: receipt.Ref(),
 		Amount: min(price, lease.Value.Reserve)}))

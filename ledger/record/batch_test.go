@@ -70,8 +70,7 @@ func TestUnverifiedTypesShadowSignedFields(t *testing.T) {
 		unverifiedRevoke{}, unverifiedOwn{}, unverifiedBooking{}, unverifiedCheck{}} {
 		outer := reflect.TypeOf(v)
 		embedded := outer.Field(0).Type
-		for i := range embedded.NumField() {
-			want := embedded.Field(i)
+		for want := range embedded.Fields() {
 			got, _ := outer.FieldByName(want.Name)
 			if shadowed := len(got.Index) == 1; shadowed != containsSigned(want.Type) {
 				t.Errorf("%v.%s: shadowed = %v, want %v", outer, want.Name, shadowed, !shadowed)

@@ -55,7 +55,7 @@ type batchEquation struct {
 
 // equationPool reuses batchEquations, because they are large and an audit needs thousands of them.
 var equationPool = sync.Pool{New: func() any {
-	return &batchEquation{keys: map[PublicKey]int{}, challengeHasher: challengeHasher{sha512: sha512.New()}}
+	return &batchEquation{keys: map[PublicKey]int{}, sha512: sha512.New()}
 }}
 
 // reset sizes the buffers for sigs, assigns a term to each distinct key and draws new random coefficients.

@@ -80,9 +80,8 @@ func TestBatchVerifyEdgeCasePoints(t *testing.T) {
 	for _, a := range points {
 		for _, r := range points {
 			s := signature{
-				key: PublicKey(a), envelope: envelope{
-					Payload: []byte("x"), Signature: append(bytes.Clone(r), make([]byte, 32)...),
-				},
+				key:     PublicKey(a),
+				Payload: []byte("x"), Signature: append(bytes.Clone(r), make([]byte, 32)...),
 			}
 			alone := s.verifies()
 			if got := batchVerify([]signature{s}); got != alone {
@@ -168,9 +167,8 @@ func mixedOrderSignatures(t *testing.T) (out []signature) {
 			nonce = shift(nonce)
 		}
 		one := signature{
-			key: PublicKey(key), envelope: envelope{
-				Payload: []byte("mixed"), Signature: append(bytes.Clone(nonce), make([]byte, 32)...),
-			},
+			key:     PublicKey(key),
+			Payload: []byte("mixed"), Signature: append(bytes.Clone(nonce), make([]byte, 32)...),
 		}
 		h.Set((&challengeHasher{sha512: sha512.New()}).challenge(one))
 		s.Add(&r, s.Mul(&h, &a))

@@ -143,8 +143,7 @@ var legacyForms = map[reflect.Type]reflect.Type{reflect.TypeFor[Receipt](): refl
 
 // members returns a record's fields sorted by CBOR key, flattening embedded structs that have no key.
 func members(t reflect.Type) (list []reflect.StructField) {
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		switch {
 		case f.Anonymous && f.Tag == "":
 			list = append(list, members(f.Type)...)

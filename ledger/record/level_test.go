@@ -22,7 +22,7 @@ type entryWithFutureJob struct {
 }
 
 func TestUnknownFieldAsksForUpgrade(t *testing.T) {
-	newType, errType := Sign(testKey(1), futureEntry{Entry: Entry{V: 1, Kind: 99}, Future: 1})
+	newType, errType := Sign(testKey(1), futureEntry{V: 1, Kind: 99, Future: 1})
 	job, errJob := Sign(testKey(2), futureJob{Future: 1})
 	newField, errField := Sign(testKey(1), entryWithFutureJob{Entry{V: 1, Kind: TypeJob}, &job})
 	if err := errors.Join(errType, errJob, errField); err != nil {

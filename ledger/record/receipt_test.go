@@ -28,7 +28,7 @@ func (k ed25519Verifier) Verify(content, sig []byte) error {
 func TestReceiptIsEAT(t *testing.T) {
 	r := record.Receipt{
 		Issued: 1_800_000_000, Lease: record.Ref{7}, Ran: "engine 1",
-		Outcome: record.Outcome{Shard: 3, End: record.Exited},
+		Shard: 3, End: record.Exited,
 	}
 	s, err := record.Sign(key(1), r)
 	if err != nil {

@@ -26,7 +26,7 @@ func readSchema(t testing.TB) schema {
 		t.Fatal(err)
 	}
 	s := schema{}
-	for _, rule := range strings.Split(regexp.MustCompile(`;.*`).ReplaceAllString(string(b), ""), "\n\n") {
+	for rule := range strings.SplitSeq(regexp.MustCompile(`;.*`).ReplaceAllString(string(b), ""), "\n\n") {
 		name, body, ok := strings.Cut(rule, " = ")
 		if ok {
 			s[strings.TrimSpace(name)] = words.FindAllString(body, -1)

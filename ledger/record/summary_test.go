@@ -13,7 +13,7 @@ func FuzzSkim(f *testing.F) {
 		}
 	}
 	legacy := Settle{Last: true}
-	legacy.Receipt, _ = Sign(testKey(1), Receipt{Lease: Ref{1}, Outcome: Outcome{Job: Ref{2}, End: Exited},
+	legacy.Receipt, _ = Sign(testKey(1), Receipt{Lease: Ref{1}, Job: Ref{2}, End: Exited,
 		legacy: true})
 	legacy.Voucher, _ = Sign(testKey(2), Voucher{Amount: 1 << 40})
 	entry, _ := Sign(testKey(2), Entry{V: 1, Kind: TypeSettle, Settle: &legacy})

@@ -26,7 +26,7 @@ func TestReader(t *testing.T) {
 		return l.Ref()
 	}
 	settle := func(lease record.Ref, end record.End) record.Entry {
-		receipt := record.Receipt{Lease: lease, Outcome: record.Outcome{End: end}}
+		receipt := record.Receipt{Lease: lease, End: end}
 		return record.Entry{
 			Settle: &record.Settle{Receipt: record.Signed[record.Receipt]{Value: receipt}, Voucher: voucher(lease, 70)},
 		}

@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/history"
 	"idlemesh/mesh/wire"
@@ -54,7 +53,7 @@ type home struct {
 
 func newHome(t *testing.T, config string) *home {
 	h := &home{
-		T: t, Watcher: Watcher{Config: must(Parse([]byte(config))), Account: record.NodeID{1}, Node: record.NodeID{2}},
+		T: t, Config: must(Parse([]byte(config))), Account: record.NodeID{1}, Node: record.NodeID{2},
 		dir: t.TempDir(), now: start,
 	}
 	h.expect(0)
@@ -109,7 +108,7 @@ func (h *home) expect(after record.Millis, want ...string) {
 }
 
 func TestNodeAlerts(t *testing.T) {
-	h, unsold := newHome(t, "desktop: true"), history.Line{Use: history.Use{Offered: 1}}
+	h, unsold := newHome(t, "desktop: true"), history.Line{Offered: 1}
 	h.expect(hour) // The node was never online, so no offline alert is raised.
 	for range 2 {
 		h.online = true
@@ -120,7 +119,7 @@ func TestNodeAlerts(t *testing.T) {
 		h.addHistory(unsold)
 		h.expect(hour, "has had no task")
 		h.addHistory(unsold)
-		h.addHistory(history.Line{Use: history.Use{Offered: 1, Sold: 1}, Hot: 93, Overdue: 5000})
+		h.addHistory(history.Line{Offered: 1, Sold: 1, Hot: 93, Overdue: 5000})
 		h.expect(1, "93 °C", "did not hand")
 		h.online = false
 		h.Unreachable(h.now)
@@ -134,7 +133,7 @@ func TestMoneyAlerts(t *testing.T) {
 	h := newHome(t, "desktop: true\nbudget: 0.000125")
 	pay := func(a record.Amount) {
 		h.post(record.Entry{Kind: record.TypeSettle,
-			Settle: &record.Settle{Receipt: sign(record.Receipt{Outcome: record.Outcome{End: record.Exited}}),
+			Settle: &record.Settle{Receipt: sign(record.Receipt{End: record.Exited}),
 				Voucher: sign(record.Voucher{Amount: a})}}, wire.Move{Account: "escrow:j", Debit: a})
 	}
 	submit := func() {
@@ -261,7 +260,7 @@ func (h *home) Undelivered(context.Context, record.NodeID) ([]wire.OpenDraw, err
 
 func TestUndeliveredWorkIsReportedTwice(t *testing.T) {
 	h := newHome(t, "desktop: true")
-	h.owed = []wire.OpenDraw{{Draw: account.Draw{Deadline: h.now + record.DeliveryPeriod}}}
+	h.owed = []wire.OpenDraw{{Deadline: h.now + record.DeliveryPeriod}}
 	h.expect(hour / 2)
 	h.expect(hour/2, "1 undelivered task")
 	h.expect(22 * 24 * hour)

@@ -10,6 +10,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -134,12 +135,12 @@ func (j *Journal) Expire(now record.Millis) error {
 	err := j.closeLocked() // the open file may be deleted below
 	files, _ := os.ReadDir(j.Dir)
 	var size int64
-	for i := len(files) - 1; i >= 0; i-- {
-		if info, e := files[i].Info(); e == nil {
+	for _, file := range slices.Backward(files) {
+		if info, e := file.Info(); e == nil {
 			size += info.Size()
 		}
-		if size > maxJournal || files[i].Name() < hourOf(now-record.Span(Retention)) {
-			err = errors.Join(err, os.Remove(filepath.Join(j.Dir, files[i].Name())))
+		if size > maxJournal || file.Name() < hourOf(now-record.Span(Retention)) {
+			err = errors.Join(err, os.Remove(filepath.Join(j.Dir, file.Name())))
 		}
 	}
 	return err

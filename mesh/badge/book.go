@@ -80,7 +80,7 @@ func NewOnDisk(m record.Mesh, path string) *Book {
 	b := &Book{
 		file: m.Params, gateways: map[record.NodeID]bool{}, numbers: map[record.NodeID]uint32{},
 		jobs: map[shortRef]uint32{}, leases: diskmap.New[shortRef, lease](path),
-		saved: saved{Nodes: map[record.NodeID]*node{}, Sellers: map[record.Ref]record.NodeID{}},
+		Nodes: map[record.NodeID]*node{}, Sellers: map[record.Ref]record.NodeID{},
 	}
 	for _, g := range m.File().Gateways {
 		b.gateways[g.Key.ID()] = true

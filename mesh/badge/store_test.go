@@ -89,8 +89,8 @@ func (s *store) job(tenant, provider ed25519.PrivateKey, rng *rand.Rand) {
 		Check: record.CheckSample}))
 	bid := must(record.Sign(provider, record.Bid{Job: job.Ref(), Ask: 1, Expires: expires}))
 	lease := must(record.Sign(s.gateway, record.Lease{Bid: bid, Job: job.Ref(), Attempt: 1, Rate: rate, Reserve: rate}))
-	receipt := must(record.Sign(provider, record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{
-		Job: job.Ref(), Attempt: 1, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.Fuel}}}))
+	receipt := must(record.Sign(provider, record.Receipt{Lease: lease.Ref(),
+		Job: job.Ref(), Attempt: 1, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.Fuel}}))
 	voucher := must(record.Sign(s.gateway, record.Voucher{Lease: lease.Ref(), N: 1, Amount: account.Charge(rate, work),
 		Work: work, Receipt: receipt.Ref()}))
 	drawn := rng.IntN(5) == 0

@@ -103,10 +103,10 @@ func TestReplayPricesEachSaleInItsTier(t *testing.T) {
 
 func TestSummarize(t *testing.T) {
 	at := record.At(monday) + hour // Sunday evening in the report's UTC-5 zone
-	lines := []history.Line{{At: at - 99*hour, Use: history.Use{Offered: hour}},
+	lines := []history.Line{{At: at - 99*hour, Offered: hour},
 		{
-			At: at, Use: history.Use{Offered: 2 * hour, Sold: hour / 2, Filled: hour / 4, Energy: 36e7,
-				Electricity: 30_000}, HandBack: &history.HandBack{Took: 7000, Late: true},
+			At: at, Offered: 2 * hour, Sold: hour / 2, Filled: hour / 4, Energy: 36e7,
+			Electricity: 30_000, HandBack: &history.HandBack{Took: 7000, Late: true},
 		}}
 	r := Summarize([]sales.Sale{sale(me, monday.AddDate(0, 0, -3)), sale(me, at.Time())},
 		lines, monday.Add(20*time.Hour).In(time.FixedZone("", -5*3600)), 2)

@@ -109,7 +109,7 @@ func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.
 	}
 	var bids []market.Bid
 	for id, c := range both {
-		bids = append(bids, market.Bid{By: id, Bid: record.Bid{Job: t.Job, Device: c.Advert.Device, Ask: c.Advert.Ask}})
+		bids = append(bids, market.Bid{By: id, Job: t.Job, Device: c.Advert.Device, Ask: c.Advert.Ask})
 	}
 	res, err := market.Decide([]market.Task{t}, bids, func(id record.NodeID) market.Candidate { return both[id] },
 		sale.Job, p)

@@ -53,7 +53,7 @@ type attempt struct {
 }
 
 func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
-	a := &attempt{Run: receipt.Run{Lease: lease, Terms: j.signed.Value, Body: j.body}, job: j, begin: now,
+	a := &attempt{Lease: lease, Terms: j.signed.Value, Body: j.body, job: j, begin: now,
 		lastEvent: time.Now(), limiter: newEventLimiter(), inLedger: make(chan struct{}),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
 	a.epoch = j.plan.Epoch

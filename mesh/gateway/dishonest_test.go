@@ -43,10 +43,10 @@ func (v *fakeProvider) fraudulentStart(
 			return err
 		}
 		l := q.Lease.Value
-		r := record.Receipt{Lease: q.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard,
+		r := record.Receipt{Lease: q.Lease.Ref(), Job: l.Job, Shard: l.Shard,
 			Attempt: l.Attempt, Inputs: record.Body{}.InputsRef(), Module: module.Ref,
 			Outputs: blob.Sum(sealed), Device: testGPU, End: record.Exited,
-			Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}}
+			Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}
 		if s.receipt != nil {
 			s.receipt(&r)
 		}

@@ -239,10 +239,10 @@ func (v *fakeProvider) start(
 		return err
 	}
 	l := q.Lease.Value
-	r := record.Receipt{Lease: q.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt,
+	r := record.Receipt{Lease: q.Lease.Ref(), Job: l.Job, Shard: l.Shard, Attempt: l.Attempt,
 		Inputs: record.Body{}.InputsRef(), Module: module.Ref,
 		Outputs: blob.Sum(sealed), Device: testGPU, End: record.Exited,
-		Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}}
+		Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}
 	v.tamper(&r)
 	s, err := record.Sign(v.key, r)
 	if err != nil {

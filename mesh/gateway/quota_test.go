@@ -60,7 +60,7 @@ func TestOutputLimitsFollowLeases(t *testing.T) {
 		j := newJob(sign(t, key, record.Job{Shards: 1, Limits: record.Limits{Output: uint64(5000 + i)}}), 0)
 		lease := sign(t, key, record.Lease{Job: j.ref, Bid: sign(t, key, record.Bid{})})
 		jobs.assign(j, r, 0)
-		jobs.beginLease(j, follower.Entry{Entry: record.Entry{Lease: &lease}})
+		jobs.beginLease(j, follower.Entry{Lease: &lease})
 	}
 	got := jobs.outputLimits(key.ID())
 	if !slices.Equal(got, []uint64{5000}) || jobs.outputLimits(record.NodeID{1}) != nil {

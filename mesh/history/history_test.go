@@ -55,7 +55,7 @@ func TestTornLinesAreSkippedAndOldDaysPruned(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := []Line{{At: start, Use: Use{Sold: 7}}, {At: start + 1, Hot: 91}, {At: start + retention/2, Hot: 92}}
+	want := []Line{{At: start, Sold: 7}, {At: start + 1, Hot: 91}, {At: start + retention/2, Hot: 92}}
 	for _, l := range want[1:] {
 		if err := Append(dir, l); err != nil {
 			t.Fatal(err)

@@ -109,8 +109,7 @@ func (k *Keeper) commitLocal(ctx context.Context, q wire.AppendRequest) (wire.Ap
 		r := wire.AppendResult{Index: o.Index, Time: o.Time, Known: o.Known}
 		if o.Err != nil {
 			r.Err = toWireError(o.Err, wire.Invalid)
-			var seq *ledger.SequenceError
-			if errors.As(o.Err, &seq) {
+			if seq, ok := errors.AsType[*ledger.SequenceError](o.Err); ok {
 				r.Want = &seq.Want
 			}
 		}

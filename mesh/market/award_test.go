@@ -49,8 +49,8 @@ func market(cs ...Candidate) (func(record.NodeID) Candidate, []Bid) {
 }
 
 func bid(c Candidate, ask record.Amount) Bid {
-	return Bid{By: c.ID, Bid: record.Bid{Job: record.Ref{7}, Device: c.Advert.Device, Ask: ask,
-		Window: record.Window{From: now, Until: now + 3_600_000}, Expires: now + 2000}}
+	return Bid{By: c.ID, Job: record.Ref{7}, Device: c.Advert.Device, Ask: ask,
+		Window: record.Window{From: now, Until: now + 3_600_000}, Expires: now + 2000}
 }
 
 func asking(n int, ask record.Amount) Candidate {

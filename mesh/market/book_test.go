@@ -71,7 +71,7 @@ func (w *testBook) lease(a Award) record.Entry {
 func (w *testBook) settle(lease record.Entry, end record.End) record.Entry {
 	w.Helper()
 	r, err := record.Sign(w.keys[lease.Lease.Value.Bid.By()],
-		record.Receipt{Lease: lease.Lease.Ref(), Outcome: record.Outcome{Job: lease.Lease.Value.Job, End: end}})
+		record.Receipt{Lease: lease.Lease.Ref(), Job: lease.Lease.Value.Job, End: end})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -431,8 +431,8 @@ func ExampleDecide() {
 	}
 	t := Task{Terms: record.Job{Shards: 1, MaxPrice: 500_000, MaxTotal: record.Credit}}
 	bids := []Bid{
-		{By: record.NodeID{1}, Bid: record.Bid{Ask: 300_000, Device: device(1000)}},
-		{By: record.NodeID{2}, Bid: record.Bid{Ask: 50_000, Device: device(250)}},
+		{By: record.NodeID{1}, Ask: 300_000, Device: device(1000)},
+		{By: record.NodeID{2}, Ask: 50_000, Device: device(250)},
 	}
 	of := func(id record.NodeID) Candidate { return nodes[id] }
 	res, err := Decide([]Task{t}, bids, of, record.Ref{}, record.DefaultParams())

@@ -150,7 +150,7 @@ func (w *simulation) submit(j arrival) {
 	}
 	for shard := range terms.Shards {
 		t := &task{
-			Task:      market.Task{Job: j.ref, Terms: terms, Shard: shard, Since: w.now, Work: j.estimate},
+			Job: j.ref, Terms: terms, Shard: shard, Since: w.now, Work: j.estimate,
 			remaining: record.Work(j.Takes) * 1e6, style: style, admitted: w.now,
 		}
 		t.Tiered = w.mix != nil // Only the comparison of tiers prices them.

@@ -130,9 +130,8 @@ func (a *marketScheduler) runAuction(s market.Step) error {
 	for _, id := range s.Ask {
 		if n := a.byID[id]; a.free(n) {
 			bids = append(bids, market.Bid{
-				By: id, Bid: record.Bid{
-					Job: job, Device: n.device, Ask: n.ask, Window: a.advert(n).Windows[0], Expires: a.now + 1,
-				},
+				By:  id,
+				Job: job, Device: n.device, Ask: n.ask, Window: a.advert(n).Windows[0], Expires: a.now + 1,
 			})
 		}
 	}

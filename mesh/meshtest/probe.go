@@ -52,10 +52,10 @@ type prober struct {
 // NewProbe returns the probe with the given seed. Six consecutive seeds begin with the six kinds of limit.
 func NewProbe(seed uint64) Probe {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	p := prober{rng: rng, data: make([]byte, textAddr), Probe: Probe{Limits: record.Limits{
+	p := prober{rng: rng, data: make([]byte, textAddr), Limits: record.Limits{
 		Memory: 1 << (20 + rng.IntN(7)), Output: 1 << (10 + rng.IntN(12)), VRAM: 1 << (16 + rng.IntN(10)),
 		Wall: 2000 + rng.Uint64N(60_000),
-	}}}
+	}}
 	kinds := []struct {
 		name string
 		code func() []byte

@@ -24,7 +24,7 @@ func startAdderOn(
 	p, _ := meshtest.Adder(0, 1)
 	p.Durable = true
 	r.Module, r.MaxPrice, r.MaxTotal = p.Wasm(), meshtest.Price, meshtest.Price
-	s := &durableService{calledService: calledService{t: t, m: m, c: m.FundedClient()}}
+	s := &durableService{t: t, m: m, c: m.FundedClient()}
 	s.job = submit(t, s.c, r)
 	for range calls {
 		if _, err := s.c.Call(t.Context(), s.job, nil); err != nil {

@@ -40,7 +40,7 @@ func startStore(t *testing.T) *storeService {
 		}
 	}
 	m := meshtest.New(t, providers...)
-	s.durableService = &durableService{calledService: calledService{t: t, m: m, c: m.FundedClient()}}
+	s.durableService = &durableService{t: t, m: m, c: m.FundedClient()}
 	s.job = submit(t, s.c, client.Request{Module: meshtest.DeviceStore(2 << 20), MaxPrice: meshtest.Price, Retries: 3})
 	return s
 }

@@ -22,7 +22,7 @@ func withUsualRent(p *record.Params) { p.Rent = record.ParamsAt(record.LatestLev
 func startSleeper(t *testing.T, layout meshtest.Layout, r client.Request) *durableService {
 	layout.Params = withUsualRent
 	m := meshtest.NewLayout(t, layout, seller(10, 0), seller(20, 0))
-	s := &durableService{calledService: calledService{t: t, m: m, c: m.FundedClient()}}
+	s := &durableService{t: t, m: m, c: m.FundedClient()}
 	r.Module, r.MaxPrice = meshtest.DurableCounter(1), meshtest.Price
 	s.job = orFatal(s.c.Submit(t.Context(), r))(t).Job
 	s.callFor(time.Second)
@@ -67,7 +67,7 @@ func TestSleepCostsNoRentRetryOrTime(t *testing.T) {
 func TestRentOfAServiceWithoutCallsPassesItsCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: withUsualRent}, seller(10, 0))
-		s := &durableService{calledService: calledService{t: t, m: m, c: m.FundedClient()}}
+		s := &durableService{t: t, m: m, c: m.FundedClient()}
 		s.job = submit(t, s.c, client.Request{Module: meshtest.DurableCounter(1), MaxPrice: meshtest.Price})
 		time.Sleep(time.Minute)
 		if results, _ := s.end(); !slices.Equal(results, []record.CheckResult{record.CheckPassed, record.CheckPassed}) {

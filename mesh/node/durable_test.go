@@ -181,7 +181,7 @@ func TestDurableServiceSaysThatItHasStartedAnew(t *testing.T) {
 func TestDurableServiceKeepsItsStateWhenAllNodesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		s := &durableService{calledService: calledService{t: t, m: m, c: m.FundedClient()}}
+		s := &durableService{t: t, m: m, c: m.FundedClient()}
 		s.job = submit(t, s.c, client.Request{
 			Module: meshtest.DurableCounter(1), MaxPrice: meshtest.Price, Retries: 3, Audit: record.AuditNone,
 		})
@@ -199,7 +199,7 @@ func TestIdleDurableServiceOutlivesLossesOneAfterAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layout := meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}
 		m := meshtest.NewLayout(t, layout, seller(10, 0), seller(20, 0), seller(30, 0))
-		s := &durableService{calledService: calledService{t: t, m: m, c: m.FundedClient()}}
+		s := &durableService{t: t, m: m, c: m.FundedClient()}
 		admitted := orFatal(s.c.Submit(t.Context(),
 			client.Request{Module: meshtest.DurableCounter(1), MaxPrice: meshtest.Price, Retries: 3}))(t)
 		s.job = admitted.Job

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -243,8 +244,8 @@ func (n *Node) Run(ctx context.Context) error {
 }
 
 func (n *Node) close() {
-	for i := len(n.closers) - 1; i >= 0; i-- {
-		if err := n.closers[i](); err != nil {
+	for _, closer := range slices.Backward(n.closers) {
+		if err := closer(); err != nil {
 			n.cfg.Log.Warn("close", "err", err)
 		}
 	}

@@ -51,9 +51,8 @@ func (f *chainFixture) begin(renews record.Ref, reserve record.Amount) {
 }
 
 func (f *chainFixture) settleSaved(pay record.Amount, drawn bool) {
-	r := record.Receipt{Lease: f.lease.Ref(), Outcome: record.Outcome{
-		Job: f.ID, Attempt: f.lease.Value.Attempt, End: record.Saved, Usage: record.Usage{Fuel: 1}, Outputs: f.lease.Ref(),
-	}}
+	r := record.Receipt{Lease: f.lease.Ref(),
+		Job: f.ID, Attempt: f.lease.Value.Attempt, End: record.Saved, Usage: record.Usage{Fuel: 1}, Outputs: f.lease.Ref()}
 	f.add(record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{
 		Receipt: signedBySomeone(f.t, r), Voucher: signedBySomeone(f.t, record.Voucher{Amount: pay}), Drawn: drawn,
 	}})

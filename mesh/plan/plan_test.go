@@ -42,7 +42,7 @@ func lease(t testing.TB, job record.Ref, shard, attempt uint32, by byte, reserve
 func settle(t testing.TB, of record.Entry, end record.End, pay record.Amount, last bool) record.Entry {
 	l := of.Lease.Value
 	r := sign(t, 1, record.Receipt{
-		Lease: of.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: end},
+		Lease: of.Lease.Ref(), Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: end,
 	})
 	v := sign(t, 0, record.Voucher{Lease: of.Lease.Ref(), N: 1, Amount: pay})
 	return record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: r, Voucher: v, Last: last}}

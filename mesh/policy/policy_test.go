@@ -130,8 +130,8 @@ func TestParseRefuses(t *testing.T) {
 // TestTemplateExplainsEveryKey checks that Template sets and documents every key, and that its windows example parses.
 func TestTemplateExplainsEveryKey(t *testing.T) {
 	typ := reflect.TypeFor[policyFile]()
-	for i := range typ.NumField() {
-		key := typ.Field(i).Tag.Get("yaml")
+	for field := range typ.Fields() {
+		key := field.Tag.Get("yaml")
 		if !strings.Contains(Template, "\n# "+key+": ") || !strings.Contains(Template, "\n"+key+": ") {
 			t.Errorf("%s is not explained", key)
 		}

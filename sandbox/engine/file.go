@@ -46,9 +46,9 @@ func (f *fileSystem) openEntry(p dirEntry, path string, flag esys.Oflag) (_ esys
 	f.open++
 	n.opens++
 	if n.isDir() {
-		return &openDir{openNode: openNode{fs: f, node: n, path: path}}, 0
+		return &openDir{fs: f, node: n, path: path}, 0
 	}
-	o := &openFile{openNode: openNode{fs: f, node: n, path: path}, append: flag&esys.O_APPEND != 0,
+	o := &openFile{fs: f, node: n, path: path, append: flag&esys.O_APPEND != 0,
 		reads: flag&esys.O_WRONLY == 0, writes: writing(flag)}
 	if flag&esys.O_TRUNC != 0 {
 		n.resize(0)

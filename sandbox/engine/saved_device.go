@@ -162,7 +162,7 @@ func (d *savedDevice) Alloc(size uint64) (kernel.Buffer, error) {
 	if err != nil {
 		return 0, err
 	}
-	return d.add(&savedBuffer{HeldBuffer: kernel.HeldBuffer{Size: size}, real: b}), nil
+	return d.add(&savedBuffer{Size: size, real: b}), nil
 }
 
 // Load implements Accelerator. The name says where the contents are, so they are read only when they are needed.
@@ -171,7 +171,7 @@ func (d *savedDevice) Load(name string, size uint64, _ func(uint64, []byte) erro
 	if size == 0 || len(d.buffers) >= maxBuffers {
 		return 0, fmt.Errorf("a buffer has at least one byte, and there are at most %d", maxBuffers)
 	}
-	return d.add(&savedBuffer{HeldBuffer: kernel.HeldBuffer{Size: size, Loaded: name}}), nil
+	return d.add(&savedBuffer{Size: size, Loaded: name}), nil
 }
 
 // Free implements Accelerator.

@@ -127,8 +127,7 @@ func (b *harness) try(wasm []byte, args ...string) (r runResult, _ error) {
 			_, err = f.Call(ctx)
 		}
 	}
-	var exit *sys.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*sys.ExitError](err); ok {
 		r.exit = exit.ExitCode()
 	} else if err != nil {
 		r.err = err.Error()

@@ -27,7 +27,7 @@ type rank struct {
 }
 
 func newRank(t *task, pool *guest.Pool) *rank {
-	return &rank{task: t, exchange: exchange{pool: pool, buffer: make([]byte, guest.MaxMessage)}}
+	return &rank{task: t, pool: pool, buffer: make([]byte, guest.MaxMessage)}
 }
 
 func (r *rank) leads() bool { return r.pool.Rank == 0 }

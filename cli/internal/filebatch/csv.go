@@ -118,7 +118,7 @@ func tableItems(text, column string, notice Notice) (items []Item, err error) {
 	var unused lines.UnusedKeys
 	var merged []string
 	for r, ok := t.next(); ok; r, ok = t.next() {
-		item := Item{Source: Source{Line: r.line, Input: strings.TrimSpace(r.raw)}, Err: r.err}
+		item := Item{Line: r.line, Input: strings.TrimSpace(r.raw), Err: r.err}
 		switch {
 		case r.err != nil:
 		case len(r.cells) > len(t.header):

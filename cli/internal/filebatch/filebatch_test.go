@@ -117,7 +117,7 @@ func TestListFilesLeavesOutHiddenFilesAndTheOutput(t *testing.T) {
 func capitalise(t *testing.T, output, letters, lostAt string) (computed string, failures []string, err error) {
 	var items []Item
 	for i, letter := range letters {
-		items = append(items, Item{Source: Source{Line: i + 1}, Text: string(letter)})
+		items = append(items, Item{Line: i + 1, Text: string(letter)})
 	}
 	b, err := Open(output, "", items)
 	if err != nil {

@@ -91,7 +91,7 @@ func ReadTexts(path, column string, notice Notice) ([]Item, error) {
 		if line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF")); line == "" {
 			continue
 		}
-		item := Item{Source: Source{Line: i + 1, Input: line}, Text: line}
+		item := Item{Line: i + 1, Input: line, Text: line}
 		if ext != ".txt" && utf8.ValidString(line) {
 			if item.Text, item.Err = jsonText(line, column, &unused); item.Err == nil {
 				item.Input = json.RawMessage(line)
@@ -189,7 +189,7 @@ func ListFiles(root, output string) (items []Item, err error) {
 	if info, err := os.Stat(root); err != nil {
 		return nil, err
 	} else if info.Mode().IsRegular() {
-		return []Item{{Source: Source{File: filepath.Base(root)}, Path: root}}, nil
+		return []Item{{File: filepath.Base(root), Path: root}}, nil
 	}
 	own, _ := os.Stat(output) // The output need not exist yet.
 	err = fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
@@ -201,7 +201,7 @@ func ListFiles(root, output string) (items []Item, err error) {
 		} else if hidden || d.IsDir() && err == nil {
 			return nil
 		}
-		item := Item{Source: Source{File: name}, Path: filepath.Join(root, name)}
+		item := Item{File: name, Path: filepath.Join(root, name)}
 		info, errStat := os.Stat(item.Path)
 		if item.Err = errors.Join(err, errStat); item.Err == nil && !info.Mode().IsRegular() {
 			item.Err = errors.New("it is not a regular file")

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"idlemesh/cli/term"
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 )
@@ -17,7 +16,7 @@ func TestDrawsNameTheDeadlineThatMatters(t *testing.T) {
 		t.Errorf("without draws: %q", text)
 	}
 	for i := range record.Millis(5) {
-		all.add([]wire.OpenDraw{{Draw: account.Draw{Deadline: (i + 1) * day, Delivered: i >= 2, Held: record.Credit}}})
+		all.add([]wire.OpenDraw{{Deadline: (i + 1) * day, Delivered: i >= 2, Held: record.Credit}})
 	}
 	for got, want := range map[string][2]string{
 		all.UndeliveredText():   {"2 tasks for 2.000 cr", term.Stamp(day).String()},

@@ -74,7 +74,7 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 	b := e.Value
 	v := EntryView{Index: index, Time: term.Stamp(at), Kind: b.Kind.String(), Author: e.By(),
 		Stream: b.Stream, Seq: b.Seq,
-		Hash: e.Ref(), Moves: []wire.Move{}, entryDetail: entryDetail{Approved: uint(len(b.Approvals))}}
+		Hash: e.Ref(), Moves: []wire.Move{}, Approved: uint(len(b.Approvals))}
 	switch {
 	case b.Deposit != nil:
 		v.Amount, v.To, v.Extern = b.Deposit.Amount, &b.Deposit.To, b.Deposit.External

@@ -33,7 +33,7 @@ func TestFaultyKernel(t *testing.T) {
 		m := newFaultyMesh(t)
 		m.startSelling()
 		m.StopNode(provider, os.Interrupt)
-		for _, name := range strings.Fields(m.output("cpu")) {
+		for name := range strings.FieldsSeq(m.output("cpu")) {
 			t.Run(name, func(t *testing.T) {
 				m := faultyMesh{mesh{m.With(t)}}
 				m.turnOffInSingleNodeMode(name)

@@ -85,7 +85,7 @@ func TestResidentWorkGroupsHideEachOthersWaits(t *testing.T) {
 
 func TestScratchMemoryIsFreeOnlyWhileItFitsTheCache(t *testing.T) {
 	const groups, size = 1000, 32 << 20
-	l := Launch{record: record{Groups: groups}}
+	l := Launch{Groups: groups}
 	written := stream{Pointer: 4, IsWritten: true, End: size, Unique: size * 1.0 / groups, Moved: size * 1.0 / groups}
 	readTwice := written
 	readTwice.IsWritten = false

@@ -65,8 +65,8 @@ func (t *translator) readTower(r *io.SectionReader, shard int, h *safetensors.He
 		slices.Reverse(x.Shape)
 		if err == nil {
 			err = t.addTowerTensor(vision.Prefix+name, source{
-				Tensor: gguf.Tensor{Type: ggufTypes[x.DType], Shape: x.Shape, Offset: offset, Size: size, Split: shard},
-				data:   io.NewSectionReader(r, int64(offset), int64(size)),
+				Type: ggufTypes[x.DType], Shape: x.Shape, Offset: offset, Size: size, Split: shard,
+				data: io.NewSectionReader(r, int64(offset), int64(size)),
 			})
 		}
 		if err != nil {

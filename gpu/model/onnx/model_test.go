@@ -143,8 +143,7 @@ func FuzzLoad(f *testing.F) {
 		if err == nil {
 			err = m.Check()
 		}
-		var crash runtime.Error
-		if errors.As(err, &crash) {
+		if _, ok := errors.AsType[runtime.Error](err); ok {
 			t.Fatal(err)
 		}
 	})

@@ -190,7 +190,7 @@ type Model struct {
 // Open checks a model and builds its graph. It opens the weights last, so an Opener that downloads files on demand
 // fetches none for an unsupported architecture.
 func Open(open Opener, o Options) (*Model, error) {
-	m := &Model{Spec: Spec{Task: Tensors, Options: o}, Family: "onnx", Format: "onnx"}
+	m := &Model{Task: Tensors, Options: o, Family: "onnx", Format: "onnx"}
 	load := m.openSafetensors
 	if o.Graph != "" {
 		load = m.openONNX

@@ -226,8 +226,8 @@ func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 	for _, pattern := range pre.Patterns {
 		t.words = append(t.words, subword.MustCompile(pattern))
 	}
-	for id := len(pieces) - 1; id >= 0; id-- {
-		t.ids[pieces[id]] = int32(id)
+	for id, piece := range slices.Backward(pieces) {
+		t.ids[piece] = int32(id)
 	}
 	for _, name := range Bytes() {
 		id, ok := t.ids[name]
@@ -245,8 +245,8 @@ func (t *Tokenizer) loadMerges(f *gguf.File, pieces []string) error {
 		return err
 	}
 	t.stored, t.ranks = pieces, make(map[string]int32, len(merges))
-	for i := len(merges) - 1; i >= 0; i-- {
-		t.ranks[merges[i]] = int32(i)
+	for i, merge := range slices.Backward(merges) {
+		t.ranks[merge] = int32(i)
 	}
 	return nil
 }

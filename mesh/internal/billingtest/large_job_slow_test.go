@@ -23,7 +23,7 @@ func TestJobThatExceedsTheGatewayGetsAVerdict(t *testing.T) {
 	for name, wrongFrom := range map[string]int{"honest": 0, "wrong in the second half": steps / 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := schedule{setting: setting{kind: plain, gateway: small, checker: true, wrongFrom: wrongFrom}}
+				s := schedule{kind: plain, gateway: small, checker: true, wrongFrom: wrongFrom}
 				h := hardware{stepWork: stepWork, checkMemory: 4 << 30 / 2 / scale, deviceMemory: 24e9 / scale}
 				w := newWorldOn(t, s, h)
 				p, _ := meshtest.Adder(steps, 1)

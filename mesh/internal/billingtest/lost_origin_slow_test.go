@@ -19,8 +19,8 @@ import (
 func TestLeaseWithAnUnknownOriginIsNotBlamedForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, schedule{
-			setting: setting{kind: resumed, snapshots: true, gateway: slow, wrongFrom: 1},
-			events:  []event{{class: subjectStep, n: steps / 2, target: theSubject, action: crash, lasts: forGood}},
+			kind: resumed, snapshots: true, gateway: slow, wrongFrom: 1,
+			events: []event{{class: subjectStep, n: steps / 2, target: theSubject, action: crash, lasts: forGood}},
 		})
 		other := w.machines[theOther]
 		other.Stop()

@@ -61,8 +61,8 @@ func newWorld(t *testing.T, s schedule) *world { return newWorldOn(t, s, s.hardw
 func newWorldOn(t *testing.T, s schedule, h hardware) *world {
 	w := &world{
 		schedule: s, t: t, began: time.Now(), machines: map[role]*machine{}, operator: meshtest.NewKey(t),
-		injector: injector{passed: map[class]int{}, lasting: map[site]lastingFault{}},
-		book:     book{openJobs: map[record.Ref]bool{}}, todo: make(chan func(), 64), stepWork: record.Work(h.stepWork),
+		passed: map[class]int{}, lasting: map[site]lastingFault{},
+		book: book{openJobs: map[record.Ref]bool{}}, todo: make(chan func(), 64), stepWork: record.Work(h.stepWork),
 	}
 	w.subject = w.newProvider(theSubject, h)
 	sellers := []*meshtest.Node{w.subject.Node, w.newProvider(theOther, h).Node}

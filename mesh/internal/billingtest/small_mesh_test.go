@@ -49,7 +49,7 @@ func TestTaskThatExceedsTheGatewayGoesToAnyCapableMachine(t *testing.T) {
 
 func TestProbationEndsWithoutAChecker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, schedule{setting: setting{kind: plain, gateway: small, oneOwner: true}})
+		w := newWorld(t, schedule{kind: plain, gateway: small, oneOwner: true})
 		w.stake(w.subject)
 		run := func(shards uint32) {
 			r, _ := w.request(1)
@@ -75,14 +75,14 @@ func TestProbationEndsWithoutAChecker(t *testing.T) {
 // The subject's task is too large for all others, so that only its states can end the wait.
 func TestDrainingProviderDelivers(t *testing.T) {
 	playScenario(t, schedule{
-		setting: setting{kind: plain, gateway: small, oneOwner: true, large: true},
-		events:  []event{{class: subjectStep, n: 1, target: theSubject, action: drain, lasts: forDays}},
+		kind: plain, gateway: small, oneOwner: true, large: true,
+		events: []event{{class: subjectStep, n: 1, target: theSubject, action: drain, lasts: forDays}},
 	}, func(w *world, l *lease) { w.wantVerdict(l, record.CheckSkipped, 2*time.Minute) })
 }
 
 func TestServiceIsPaidInAnyOrderOfShuttingDown(t *testing.T) {
 	for _, order := range [][]role{{theGateway, theSubject}, {theSubject, theGateway}} {
-		s := schedule{setting: setting{kind: served, gateway: fast}}
+		s := schedule{kind: served, gateway: fast}
 		for _, r := range order {
 			s.events = append(s.events, event{class: subjectStep, n: steps / 2, target: r, action: switchOff, lasts: longOutage})
 		}
@@ -97,7 +97,7 @@ func TestServiceIsPaidInAnyOrderOfShuttingDown(t *testing.T) {
 // The other provider is back at once, but nobody calls the service before its own provider has returned.
 func TestServiceIsPaidIfItsProviderStartsLongAfterTheGateway(t *testing.T) {
 	playScenario(t, schedule{
-		setting: setting{kind: served, gateway: fast},
+		kind: served, gateway: fast,
 		events: []event{
 			{class: subjectStep, n: steps, target: theGateway, action: switchOff, lasts: time.Minute},
 			{class: subjectStep, n: steps, target: theSubject, action: switchOff, lasts: 10 * time.Minute},
@@ -111,8 +111,8 @@ func TestServiceIsPaidIfItsProviderStartsLongAfterTheGateway(t *testing.T) {
 
 func TestPoolIsCheckedAfterItsGatewayHasCrashed(t *testing.T) {
 	playScenario(t, schedule{
-		setting: setting{kind: pooled, gateway: fast},
-		events:  []event{{class: subjectStep, n: steps / 2, target: theGateway, action: crash, lasts: time.Second}},
+		kind: pooled, gateway: fast,
+		events: []event{{class: subjectStep, n: steps / 2, target: theGateway, action: crash, lasts: time.Second}},
 	}, func(w *world, l *lease) { w.wantVerdict(l, record.CheckPassed, time.Minute) })
 }
 
@@ -122,8 +122,8 @@ func TestTaskStartsAgainOnceItsSnapshotIsRefuted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const longTask = 20 * steps
 		w := newWorld(t, schedule{
-			setting: setting{kind: resumed, gateway: fast, snapshots: true, wrongFrom: 1},
-			events:  []event{{class: subjectStep, n: steps, target: theSubject, action: crash, lasts: forGood}},
+			kind: resumed, gateway: fast, snapshots: true, wrongFrom: 1,
+			events: []event{{class: subjectStep, n: steps, target: theSubject, action: crash, lasts: forGood}},
 		})
 		r, right := w.request(longTask)
 		r.Retries, r.Limits.Wall = 1, uint64(time.Hour.Milliseconds())
@@ -153,8 +153,8 @@ func TestPoolEndsOnceARankIsRefuted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const longTask = 20 * steps
 		w := newWorld(t, schedule{
-			setting: setting{kind: pooled, gateway: fast, snapshots: true, wrongFrom: 1},
-			events:  []event{{class: subjectStep, n: steps, target: theSubject, action: crash, lasts: forGood}},
+			kind: pooled, gateway: fast, snapshots: true, wrongFrom: 1,
+			events: []event{{class: subjectStep, n: steps, target: theSubject, action: crash, lasts: forGood}},
 		})
 		r, right := w.request(longTask)
 		r.Limits.Wall = uint64(time.Hour.Milliseconds())

@@ -126,7 +126,7 @@ func (w *world) runJob(ctx context.Context, r client.Request, right string) (*jo
 	if err != nil {
 		return nil, err
 	}
-	j := &job{JobInfo: wire.JobInfo{Job: signed.Job.Ref(), Terms: signed.Job.Value}, right: right}
+	j := &job{Job: signed.Job.Ref(), Terms: signed.Job.Value, right: right}
 	w.tenant.jobs = append(w.tenant.jobs, j)
 	w.tenant.current.Store(j)
 	if r.Service {

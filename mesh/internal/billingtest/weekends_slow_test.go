@@ -20,7 +20,7 @@ import (
 // Slow: It starts a mesh 30 times.
 func TestWeekendProviderLosesNothingInTenWeeks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, schedule{setting: setting{kind: plain, gateway: slow, large: true, snapshots: true, audited: true}})
+		w := newWorld(t, schedule{kind: plain, gateway: slow, large: true, snapshots: true, audited: true})
 		w.subject.usual.Windows = []policy.Weekly{{Days: [7]bool{time.Saturday: true, time.Sunday: true}, Until: 24 * 60}}
 		w.arm(true)
 		for week := range 10 {

@@ -89,7 +89,7 @@ func (x trial) choose(t *testing.T, m *latency.Map, user int, beacon record.Ref)
 	advert := record.Advert{Device: record.Device{Speed: 1000}, Ask: record.Credit / 10}
 	for _, p := range x.providers {
 		ids = append(ids, idOf(p))
-		bids = append(bids, market.Bid{By: idOf(p), Bid: record.Bid{Device: advert.Device, Ask: advert.Ask}})
+		bids = append(bids, market.Bid{By: idOf(p), Device: advert.Device, Ask: advert.Ask})
 	}
 	ranked := m.Rank(own, ids)
 	for _, e := range ranked[:latency.Pings] {

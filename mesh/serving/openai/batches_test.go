@@ -18,7 +18,6 @@ import (
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/internal/batch"
-	"idlemesh/mesh/serving/preflight"
 	"idlemesh/mesh/serving/replica"
 	"idlemesh/mesh/wire"
 )
@@ -177,7 +176,7 @@ func TestListingFilesContinuesAfterADeletedOne(t *testing.T) {
 }
 
 func TestBatchWaitsOnlyIfSomeNodeCouldRunTheModel(t *testing.T) {
-	entries := []catalogue.Entry{{Name: "m", Facts: preflight.Facts{Batch: 1, Context: 200}}}
+	entries := []catalogue.Entry{{Name: "m", Batch: 1, Context: 200}}
 	noMatch := errors.Join(replica.ErrNoNode, wire.Refuse(wire.NoMatch, "too large"))
 	for cause, want := range map[error]error{
 		replica.ErrNoNode: batch.ErrNoCapacity,

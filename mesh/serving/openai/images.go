@@ -95,7 +95,7 @@ func AddImages(ctx context.Context, model *catalogue.Entry, r *protocol.Request,
 	if model.Images == nil && len(sources) > 0 {
 		return takesNoImages(model)
 	}
-	ld := imageLoader{API: API{templates: newTemplates()}, generation: new(generation), model: model, request: r}
+	ld := imageLoader{templates: newTemplates(), generation: new(generation), model: model, request: r}
 	return ld.addAll(ctx, sources)
 }
 

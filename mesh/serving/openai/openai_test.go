@@ -28,7 +28,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
-	"idlemesh/mesh/serving/preflight"
 	"idlemesh/mesh/serving/replica"
 	"idlemesh/mesh/serving/web"
 )
@@ -108,8 +107,8 @@ func newServer(t testing.TB) *server { return newServerWith(t, nil) }
 
 func newServerWith(t testing.TB, scripts map[string]scripted) *server {
 	entries := []catalogue.Entry{
-		{Name: "m", Hash: "0123456789ab", Facts: preflight.Facts{Template: template, Batch: 4, Context: 200}},
-		{Name: "cold", Facts: preflight.Facts{Batch: 1}},
+		{Name: "m", Hash: "0123456789ab", Template: template, Batch: 4, Context: 200},
+		{Name: "cold", Batch: 1},
 	}
 	var file bytes.Buffer
 	m := modeltest.Small("llama", gguf.Q8)
@@ -123,9 +122,8 @@ func newServerWith(t testing.TB, scripts map[string]scripted) *server {
 			"tokenizer.ggml.add_space_prefix": false,
 		}, script.pieces...)
 		files[name] = file.Bytes()
-		entries = append(entries, catalogue.Entry{Name: name, Hash: "0123456789ab", Facts: preflight.Facts{
-			Template: script.template, ToolTemplate: script.toolTemplate, Batch: 4, Context: contextOf(name),
-		}})
+		entries = append(entries, catalogue.Entry{Name: name, Hash: "0123456789ab",
+			Template: script.template, ToolTemplate: script.toolTemplate, Batch: 4, Context: contextOf(name)})
 	}
 	return serverOf(t, entries, files)
 }

@@ -30,7 +30,6 @@ import (
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/internal/oip"
-	"idlemesh/mesh/serving/preflight"
 	"idlemesh/mesh/serving/replica"
 	"idlemesh/mesh/serving/web"
 )
@@ -57,13 +56,13 @@ func pipelineFiles(t *testing.T, name string) (modeltest.Files, pipeline.Options
 }
 
 func newTaskServer(t *testing.T) *taskServer {
-	s := &taskServer{server: server{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}}
+	s := &taskServer{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}
 	var entries []catalogue.Entry
 	for _, name := range []string{"bert", "bert-reranker", "whisper", "double", "images"} {
 		files, o := pipelineFiles(t, name)
 		spec := must(pipeline.Open(files.Open, o)).Spec
 		entries = append(entries, catalogue.Entry{
-			Name: name, Facts: preflight.Facts{Batch: 4, Context: spec.MaxTokens},
+			Name: name, Batch: 4, Context: spec.MaxTokens,
 			Pipeline: &catalogue.Pipeline{Spec: spec},
 		})
 	}

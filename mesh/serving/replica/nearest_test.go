@@ -12,7 +12,7 @@ import (
 func TestBestByDistance(t *testing.T) {
 	node := func(id byte, ms time.Duration, rate record.Amount) client.Distance {
 		return client.Distance{
-			NearNode: wire.NearNode{Node: record.NodeID{id}, Rate: rate, Score: rate}, Measured: ms * time.Millisecond,
+			Node: record.NodeID{id}, Rate: rate, Score: rate, Measured: ms * time.Millisecond,
 		}
 	}
 	busy := node(2, 1, 100)

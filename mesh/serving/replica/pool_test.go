@@ -15,7 +15,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
-	"idlemesh/mesh/serving/preflight"
 	"idlemesh/mesh/wire"
 )
 
@@ -42,7 +41,7 @@ type node struct {
 }
 
 func entry(name, hash string) catalogue.Entry {
-	return catalogue.Entry{Name: name, Hash: hash, Facts: preflight.Facts{Batch: 4, Context: 1 << 20}}
+	return catalogue.Entry{Name: name, Hash: hash, Batch: 4, Context: 1 << 20}
 }
 
 func withFixture(t *testing.T, nodes int, c Config, test func(*testing.T, *fixture)) {

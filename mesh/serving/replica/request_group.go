@@ -111,7 +111,7 @@ func newRequestGroup(c Caller) *RequestGroup {
 }
 
 func (o *RequestGroup) add(request []byte) *stream {
-	st := &stream{Start: protocol.Start{Request: request}, group: o, index: len(o.streams), queued: o.began}
+	st := &stream{Request: request, group: o, index: len(o.streams), queued: o.began}
 	o.streams = append(o.streams, st)
 	return st
 }

@@ -80,7 +80,7 @@ func (s *service) reconcileLocked() *replica {
 	if model == nil || time.Since(s.lastStartError.at) < s.lastStartError.pause || s.count((*replica).loading) > 0 {
 		return nil
 	}
-	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), callTiming: callTiming{steps: 1}}
+	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), steps: 1}
 	r.runsTasks = model.Pipeline != nil
 	r.generatesImages = model.Task() == pipeline.Images
 	s.replicas = append(s.replicas, r)

@@ -21,7 +21,7 @@ func TestRequestFailsIfItsModelIsReplacedByOneForAnotherTask(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer group.Close()
-		w.with(func() { w.entries[0].Pipeline = &catalogue.Pipeline{Spec: pipeline.Spec{Task: pipeline.Rerank}} })
+		w.with(func() { w.entries[0].Pipeline = &catalogue.Pipeline{Task: pipeline.Rerank} })
 		if _, err := group.Next(context.Background(), time.After(2*time.Second)); !errors.Is(err, errReplaced) {
 			t.Errorf("got %v, want %v", err, errReplaced)
 		}

@@ -150,7 +150,7 @@ func (g *Graph) locked(do func()) {
 }
 
 func (g *Graph) newTensor(k kind, shape []int) *Tensor {
-	return &Tensor{graph: g, recipe: recipe{kind: k, shape: shape, len: array.Count(shape)}}
+	return &Tensor{graph: g, kind: k, shape: shape, len: array.Count(shape)}
 }
 
 // compute adds a node whose commands f issues, and returns its tensor.

@@ -139,7 +139,7 @@ const (
 func (s *Set) Step(t int, r AdamW) []kernel.Command {
 	var ops tensor.Recorder
 	elements := func(b kernel.Buffer, from, to uint64) tensor.Tensor {
-		return tensor.Tensor{Operand: kernel.Operand{Buffer: b, Offset: 4 * from}, Rows: 1, Cols: int(to - from)}
+		return tensor.Tensor{Buffer: b, Offset: 4 * from, Rows: 1, Cols: int(to - from)}
 	}
 	update := func(from, to uint64, decay float64) {
 		if from < to {

@@ -95,7 +95,7 @@ func idleGPU(node byte) Device {
 		Device: record.Device{Speed: 1000, VRAM: 24 << 30},
 	}
 	evidence := market.Evidence{Speed: market.Pending, Memory: market.Pending}
-	return Device{Open: true, Candidate: market.Candidate{ID: record.NodeID{node}, Advert: advert, Evidence: evidence}}
+	return Device{Open: true, ID: record.NodeID{node}, Advert: advert, Evidence: evidence}
 }
 
 // wantedBy returns a snapshot in which a job waits for each device.

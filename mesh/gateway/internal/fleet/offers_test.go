@@ -18,7 +18,7 @@ func TestAdvertIntervalGrowsWithTheMesh(t *testing.T) {
 
 func TestOnlyUnchangedOffersWaitForTheHeartbeat(t *testing.T) {
 	const now = 1_000_000
-	previous := offer{Advert: record.Advert{Expires: now + 20_000, Ask: 5, Slots: 2, Free: 1}}
+	previous := offer{Expires: now + 20_000, Ask: 5, Slots: 2, Free: 1}
 	if !previous.renews(previous, now) || previous.renews(previous, now+19_000) || previous.renews(offer{}, now) {
 		t.Error("only an offer that is known and not about to expire counts as renewed")
 	}

@@ -41,10 +41,10 @@ func TestImpossibleReceiptIsRejected(t *testing.T) {
 		},
 		Took: 10_000,
 	}
-	honest := record.Receipt{Lease: c.Lease.Ref(), Outcome: record.Outcome{Job: record.Ref{1}, Shard: 3, Attempt: 2,
+	honest := record.Receipt{Lease: c.Lease.Ref(), Job: record.Ref{1}, Shard: 3, Attempt: 2,
 		Module: record.Ref{2}, Inputs: c.Body.InputsRef(),
 		Outputs: record.Ref{4}, Device: device, End: record.Exited,
-		Usage: record.Usage{Meter: record.CPUTime, Work: 20e9}}}
+		Usage: record.Usage{Meter: record.CPUTime, Work: 20e9}}
 	for name, tc := range map[string]struct {
 		change func(*record.Receipt, *Run)
 		ok     bool

@@ -72,7 +72,7 @@ func (f *fixture) link(p *Pool, rank int) fakeRank {
 // linkElastic gives a rank a new lease on a new provider.
 func (f *fixture) linkElastic(p *ElasticPool, rank int) fakeRank {
 	node := f.mesh.AddPeer()
-	task := Link{Route: wire.Route{Lease: record.Ref(node.ID()), Node: node.ID()}}
+	task := Link{Lease: record.Ref(node.ID()), Node: node.ID()}
 	defer synctest.Wait()
 	return f.rank(node, func(ctx context.Context) { f.LinkElastic(ctx, p, rank, task) })
 }

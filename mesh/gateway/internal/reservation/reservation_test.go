@@ -132,7 +132,7 @@ func TestServiceLevelsAreMeasured(t *testing.T) {
 		}, perfect},
 		"short tasks between the probes": {func(f *fixture) {
 			lease := envtest.Sign(f.t, f.env.Key, record.Lease{Bid: envtest.Sign(f.t, f.node.Key, record.Bid{})})
-			f.Apply(follower.Entry{Entry: record.Entry{Lease: &lease}, Time: f.env.Now()})
+			f.Apply(follower.Entry{Lease: &lease, Time: f.env.Now()})
 			demand(f)
 		}, perfect},
 		"another tenant's task": {func(f *fixture) {

@@ -67,7 +67,7 @@ func TestBodyOpensOnlyForItsFirstTenant(t *testing.T) {
 		sealed, err := f.store.Bytes(j.Value.Body, MaxBody)
 		envtest.Must(t, err)
 		copied := envtest.Sign(t, f.bob, j.Value)
-		f.Apply(follower.Entry{Entry: record.Entry{Job: &copied}})
+		f.Apply(follower.Entry{Job: &copied})
 		_, err = f.OpenBody(wire.JobRequest{Job: copied, Body: sealed})
 		envtest.WantRefusal(t, "submitting another's body", err, wire.Denied)
 		_, err = f.ReadBody(copied)
@@ -122,7 +122,7 @@ func TestStandbyCopiesInputsAndOutputs(t *testing.T) {
 		f.CopyInputs(q.Job, func(body record.Body) { f.GrantInputs(q.Job, body) })
 		outcome := record.Outcome{Outputs: blob.Sum(manifest), End: record.Exited}
 		r := envtest.Sign(t, f.provider.Key, record.Receipt{Outcome: outcome})
-		f.RestoreOutputs(q.Job, follower.Entry{Entry: record.Entry{Settle: &record.Settle{Receipt: r}}, Time: f.env.Now()})
+		f.RestoreOutputs(q.Job, follower.Entry{Settle: &record.Settle{Receipt: r}, Time: f.env.Now()})
 		time.Sleep(time.Minute)
 		if !f.stores(input) || !f.stores(output) || !f.MayRead(f.alice.ID(), output.Ref) {
 			t.Error("the standby cannot serve the job's data")

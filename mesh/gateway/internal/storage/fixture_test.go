@@ -142,7 +142,7 @@ func (f *fixture) submit(tenant identity.Key, inputs ...record.Blob) Job {
 	envtest.Must(f.t, err)
 	envtest.Must(f.t, f.Admit(tenant.ID(), body.Blobs()))
 	envtest.Must(f.t, f.StoreInputs(q, body))
-	f.Apply(follower.Entry{Entry: record.Entry{Job: &q.Job}})
+	f.Apply(follower.Entry{Job: &q.Job})
 	f.GrantInputs(q.Job, body)
 	return q.Job
 }
@@ -155,7 +155,7 @@ func (f *fixture) lease(j Job, shard uint32) record.Signed[record.Lease] {
 // finish stores the provider's manifest of one output, and returns the manifest's hash.
 func (f *fixture) finish(j Job, output record.Blob) (record.Ref, error) {
 	sealed := f.seal(record.Manifest{Stdout: output}, wire.SealManifest)
-	r := record.Receipt{Outcome: record.Outcome{Outputs: blob.Sum(sealed), End: record.Exited}}
+	r := record.Receipt{Outputs: blob.Sum(sealed), End: record.Exited}
 	_, err := f.StoreOutputs(f.t.Context(), j, receipt.Run{Lease: f.lease(j, 0), Terms: j.Value}, r, sealed)
 	return r.Outputs, err
 }

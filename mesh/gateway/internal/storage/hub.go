@@ -133,7 +133,7 @@ func (s *Service) fetchParts(
 	uploadTime := time.Duration(total/slowUplink) * time.Second
 	file := s.hub.Open(f, end, min(max(uploadTime, minHubPatience), maxHubPatience))
 	defer file.Close()
-	progress := hubReporter{HubProgress: wire.HubProgress{Total: total}, send: send}
+	progress := hubReporter{Total: total, send: send}
 	if err := send(progress.HubProgress); err != nil {
 		return err
 	}

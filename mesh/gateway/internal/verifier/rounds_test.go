@@ -71,7 +71,7 @@ func TestPartsPassOnlyTogetherAndNoneHidesAnother(t *testing.T) {
 func TestLeaseKeepsTheRulesOfItsSettlement(t *testing.T) {
 	const upgraded = 1000
 	v := &Service{deliverySince: upgraded}
-	before, after := &pendingCase{Task: Task{Settled: upgraded - 1}}, &pendingCase{Task: Task{Settled: upgraded + 1}}
+	before, after := &pendingCase{Settled: upgraded - 1}, &pendingCase{Settled: upgraded + 1}
 	ordered := &pendingCase{Task: before.Task, recheck: true}
 	for _, c := range []*pendingCase{before, after, ordered} {
 		v.chooseRulesLocked(c)

@@ -114,7 +114,7 @@ type decision struct {
 }
 
 func verdict(result record.CheckResult, why string) decision {
-	return decision{Verdict: check.Verdict{Result: result, Why: why}}
+	return decision{Result: result, Why: why}
 }
 
 // assess pays a checker that was right, and distrusts one that was wrong.
@@ -159,7 +159,7 @@ func decide(f facts) decision {
 }
 
 func skip(cause check.Cause, why string) decision {
-	return decision{Verdict: check.Verdict{Result: record.CheckSkipped, Why: why, Cause: cause}}
+	return decision{Result: record.CheckSkipped, Why: why, Cause: cause}
 }
 
 func (f facts) byOwnRun() decision {

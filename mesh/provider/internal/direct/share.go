@@ -2,6 +2,7 @@ package direct
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
@@ -78,9 +79,7 @@ func (s *shareTable) add(grants map[shareKey]*shareGrant) {
 	if s.grants == nil {
 		s.grants, s.uploads = map[shareKey]*shareGrant{}, map[record.NodeID]int{}
 	}
-	for k, g := range grants {
-		s.grants[k] = g
-	}
+	maps.Copy(s.grants, grants)
 }
 
 // revoke removes the grants that have not been replaced by newer ones.

@@ -18,10 +18,9 @@ func TestOnlyALeaseThatCanBeDrawnIsKept(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l := &lease.Lease{Terms: lease.Terms{
+		l := &lease.Lease{
 			Signed: envtest.Signed(t, record.Lease{Bid: envtest.Signed(t, record.Bid{})}),
-			Job:    envtest.Signed(t, record.Job{Delegate: gateway, Check: mode}),
-		}}
+			Job:    envtest.Signed(t, record.Job{Delegate: gateway, Check: mode})}
 		Keep(e, l, owed.Lease{Outputs: []record.Ref{output}})
 		if got := e.Owed.MayRead(gateway, output); got != want || e.Owed.MayRead(record.NodeID{2}, output) {
 			t.Errorf("with the check mode %v, the gateway may read the output: %v", mode, got)

@@ -45,7 +45,7 @@ func TestNonFiniteMetricsAreOmitted(t *testing.T) {
 			{Name: "a", Value: math.NaN()}, {Name: "b", Value: 2}, {Name: "c", Value: math.Inf(1)},
 		},
 	}
-	sealed, err := ex.manifest(&run{}, &lease.Lease{Terms: lease.Terms{Job: job}}, res)
+	sealed, err := ex.manifest(&run{}, &lease.Lease{Job: job}, res)
 	if err != nil {
 		t.Fatal(err)
 	}

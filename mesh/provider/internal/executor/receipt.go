@@ -24,10 +24,10 @@ const maxInline = 1 << 20
 func (ex *Executor) receipt(l *lease.Lease, r *run, body record.Body, res sandbox.Result) record.Receipt {
 	current := l.Current()
 	v := current.Value
-	x := record.Receipt{Lease: current.Ref(), Ran: ex.host.Versions(l), Outcome: record.Outcome{
+	x := record.Receipt{Lease: current.Ref(), Ran: ex.host.Versions(l),
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
 		Device: v.Bid.Value.Device, Telemetry: ex.telemetryOf(r),
-		Exit: res.Exit, End: record.End(res.End), Usage: ex.usage(res.Usage), Root: r.root, Before: r.before}}
+		Exit: res.Exit, End: record.End(res.End), Usage: ex.usage(res.Usage), Root: r.root, Before: r.before}
 	if res.End == sandbox.Cancelled || res.End == sandbox.TimedOut {
 		x.Root = record.Ref{} // The transcript has no ending, so an audit or a challenge would find it false.
 	}

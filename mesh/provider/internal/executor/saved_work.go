@@ -33,10 +33,9 @@ func (r *run) signSavedWork(ctx context.Context, gateway record.NodeID, s record
 		return nil, err
 	}
 	v, now := r.l.Signed.Value, r.ex.env.Now()
-	x := record.Receipt{Lease: r.l.Signed.Ref(), Ran: r.ex.host.Versions(r.l), Outcome: record.Outcome{
+	x := record.Receipt{Lease: r.l.Signed.Ref(), Ran: r.ex.host.Versions(r.l),
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: r.body.Module.Ref, Inputs: r.body.InputsRef(),
-		Device: v.Bid.Value.Device, End: record.NodeLost, Usage: r.ownUsage(s), Before: r.before,
-	}}
+		Device: v.Bid.Value.Device, End: record.NodeLost, Usage: r.ownUsage(s), Before: r.before}
 	x.Exit = x.ExitCode()
 	x.Outputs = blob.Sum(sealed)
 	x.Relaxed = m.Trace != nil && m.Trace.Tolerant

@@ -23,7 +23,7 @@ func entryFor(t testing.TB, shard uint32) Entry {
 	l := signed(t, record.Lease{Bid: signed(t, record.Bid{}), Shard: shard})
 	return Entry{
 		Lease: l, Job: signed(t, record.Job{Shards: 9}),
-		Receipt: &record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Shard: shard}}, At: 5,
+		Receipt: &record.Receipt{Lease: l.Ref(), Shard: shard}, At: 5,
 	}
 }
 

@@ -23,7 +23,7 @@ func TestLateListener(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := &Lease{
-		Terms: Terms{Signed: signed, Job: job}, feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}},
+		Signed: signed, Job: job, feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}},
 		finish: make(chan struct{}), chain: chain{current: signed},
 	}
 	l.Publish(wire.LeaseEvent{Done: 3, Total: 9})

@@ -33,7 +33,7 @@ func newPaymentFixture(t *testing.T) *paymentFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.l = &Lease{Terms: Terms{Signed: signed}, payment: newPayment(signed), Cancel: func(err error) { c.ended = err },
+	c.l = &Lease{Signed: signed, payment: newPayment(signed), Cancel: func(err error) { c.ended = err },
 		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{nil: true}}}
 	c.server.leases.Add(c.l)
 	return c

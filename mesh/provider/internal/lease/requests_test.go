@@ -10,7 +10,7 @@ import (
 func TestCheckedServiceDoesNotRunAgainUnderALeaseThatHasResponded(t *testing.T) {
 	for features, want := range map[record.Features]bool{0: true, record.FeatureParts: false} {
 		job := record.Job{Check: record.CheckSample, Needs: record.Needs{Features: features}}
-		l := &Lease{Terms: Terms{Job: envtest.Signed(t, job)}}
+		l := &Lease{Job: envtest.Signed(t, job)}
 		if !l.MayRunAgain() {
 			t.Errorf("with the features %v, a task without requests may not run again", features)
 		}

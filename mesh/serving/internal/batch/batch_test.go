@@ -45,7 +45,7 @@ func withFixture(t *testing.T, fails func(Request) error, test func(*fixture)) {
 				charge func(apikey.Picocredits) error) (Answer, error) {
 				err := errors.Join(fails(r), charge(price))
 				delay.Sleep(ctx, time.Second)
-				return Answer{Status: 200, Body: r.Body, Usage: Usage{Cost: price}}, errors.Join(err, ctx.Err())
+				return Answer{Status: 200, Body: r.Body, Cost: price}, errors.Join(err, ctx.Err())
 			},
 		}}
 		f.key = must(f.cfg.Keys.Check(must(f.cfg.Keys.Add(apikey.Key{Name: "k"}))))

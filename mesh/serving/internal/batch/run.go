@@ -206,7 +206,7 @@ func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
 		case err == nil:
 			a.Usage = Usage{Cost: held, OnDemand: held}
 		case ended && held > 0: // As on demand, the work for a request that its owner has stopped is billed.
-			a = Answer{Usage: Usage{Cost: held, OnDemand: held}}
+			a = Answer{Cost: held, OnDemand: held}
 			problem = &Problem{Code: end.code, Message: end.message}
 		case failures >= maxAttempts && ctx.Err() == nil:
 			r.cfg.Log.Warn("batch request failed", "batch", r.batch.ID, "line", line, "why", err)
