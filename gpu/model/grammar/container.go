@@ -72,9 +72,7 @@ func (t *transition) punctuation(f frame, b byte) {
 
 func (t *transition) comma(f frame) {
 	if f.text != "" { // The array has unique items, and the last one was a scalar.
-		d := json.NewDecoder(strings.NewReader(f.text))
-		d.UseNumber()
-		f.value, f.text = t.and(f.value, t.not(t.constantNode(t.decode(d, 0)), "uniqueItems")), ""
+		f.value, f.text = t.and(f.value, t.not(t.constantNode(t.decode([]byte(f.text))), "uniqueItems")), ""
 	}
 	f.kind = afterComma
 	if f.shape.typ == arrayType && t.satisfiable(t.nextItem(f)) ||

@@ -3,6 +3,7 @@ package grammar
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"net/url"
 	"slices"
 	"strconv"
@@ -19,20 +20,36 @@ type object struct {
 	node   *node
 }
 
-func (m *machine) decode(d *json.Decoder, depth int) any {
+// decode returns the value of a valid JSON text. Its numbers have the type json.Number, and its objects are *object.
+func (m *machine) decode(text []byte) any {
+	return m.decodeValue(jsontext.NewDecoder(bytes.NewBuffer(text),
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)))
+}
+
+func (m *machine) decodeValue(d *jsontext.Decoder) any {
 	m.retain(48)
-	if depth > maxNesting {
+	if d.StackDepth() > maxNesting {
 		fail("the schema is nested too deeply")
 	}
-	token, _ := d.Token() // The caller has validated the text.
-	if _, opens := token.(json.Delim); !opens {
-		return token
+	token, err := d.ReadToken()
+	if err != nil {
+		fail("the schema is not valid JSON")
+	}
+	switch token.Kind() {
+	case jsontext.KindNull:
+		return nil
+	case jsontext.KindFalse, jsontext.KindTrue:
+		return token.Bool()
+	case jsontext.KindNumber:
+		return json.Number(token.String())
+	case jsontext.KindString:
+		return token.String()
 	}
 	items := []any{}
-	for d.More() {
-		items = append(items, m.decode(d, depth+1))
+	for d.PeekKind() != jsontext.KindEndArray && d.PeekKind() != jsontext.KindEndObject {
+		items = append(items, m.decodeValue(d))
 	}
-	if end, _ := d.Token(); end == json.Delim(']') {
+	if end, _ := d.ReadToken(); end.Kind() == jsontext.KindEndArray {
 		return items
 	}
 	o := &object{values: map[string]any{}}
@@ -117,9 +134,7 @@ func (m *machine) compileSchema(text []byte) *node {
 	if !json.Valid(text) {
 		fail("the schema is not valid JSON")
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	root, d := m.decode(decoder, 0), &document{resources: map[string]*object{}}
+	root, d := m.decode(text), &document{resources: map[string]*object{}}
 	base := &url.URL{Scheme: "schema", Host: "request", Path: "/"}
 	if o, ok := root.(*object); ok {
 		d.resources[base.String()], m.open = o, m.open || o.values["x-open"] == true

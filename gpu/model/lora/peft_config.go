@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -87,9 +88,13 @@ func (o *overrides) UnmarshalJSON(b []byte) error {
 	if err := json.Unmarshal(b, &values); err != nil {
 		return err
 	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	for token, err := d.Token(); err == nil; token, err = d.Token() {
-		if pattern, isKey := token.(string); isKey {
+	d := jsontext.NewDecoder(bytes.NewBuffer(b), jsontext.AllowDuplicateNames(true))
+	for token, err := d.ReadToken(); err != io.EOF; token, err = d.ReadToken() {
+		if err != nil {
+			return err
+		}
+		if token.Kind() == jsontext.KindString { // The values are numbers, so a string is a key.
+			pattern := token.String()
 			modules, err := regexp.Compile(`(?:^|\.)(?:` + pattern + `)$`)
 			if err != nil {
 				return fmt.Errorf("rank_pattern or alpha_pattern: %.200v", err)

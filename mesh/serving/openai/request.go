@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -55,17 +57,45 @@ func decodeBody(w http.ResponseWriter, r *http.Request, q any, views ...any) (ig
 	}
 	b = bytes.TrimPrefix(b, []byte("\ufeff"))
 	for _, v := range append([]any{q}, views...) {
-		err = cmp.Or(err, json.Unmarshal(b, v))
-	}
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		return nil, invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:],
-			"must not be a JSON %.40s; see /openapi.yaml", wrong.Value)
-	} else if ok {
-		return nil, invalid("", "the body is a JSON %.40s, but must be an object", wrong.Value)
-	} else if err != nil {
-		return nil, invalid("", "the body is not JSON: %v", err)
+		if err := unmarshal(b, v); err != nil {
+			return nil, err
+		}
 	}
 	return unused.Fields(b, q), nil
+}
+
+// unmarshal decodes a request's body. Its error names the innermost member whose value has the wrong type.
+func unmarshal(body []byte, v any) error {
+	// With the legacy errors, a failure inside an UnmarshalJSON method would have no path.
+	err := jsonv2.Unmarshal(body, v, json.DefaultOptionsV1(), json.ReportErrorsWithLegacySemantics(false))
+	wrong, ok := errors.AsType[*jsonv2.SemanticError](err)
+	if err == nil {
+		return nil
+	} else if !ok {
+		return invalid("", "the body is not JSON: %v", err)
+	}
+	path := slices.Collect(wrong.JSONPointer.Tokens())
+	value := strings.TrimSpace(kindName(wrong.JSONKind) + " " + string(wrong.JSONValue))
+	if inner, ok := errors.AsType[*json.UnmarshalTypeError](wrong.Err); ok {
+		path, value = append(path, strings.Split(inner.Field, ".")...), inner.Value
+	}
+	path = slices.DeleteFunc(path, func(step string) bool { return strings.Trim(step, "0123456789") == "" })
+	if len(path) == 0 {
+		return invalid("", "the body is a JSON %.40s, but must be an object", value)
+	}
+	return invalid(path[len(path)-1], "must not be a JSON %.40s; see /openapi.yaml", value)
+}
+
+func kindName(kind jsontext.Kind) string {
+	switch kind {
+	case jsontext.KindBeginObject:
+		return "object"
+	case jsontext.KindBeginArray:
+		return "array"
+	case jsontext.KindFalse, jsontext.KindTrue:
+		return "bool"
+	}
+	return kind.String()
 }
 
 // imageBytes returns the size of the strings in a JSON text that look like base64 images. The rest has a lower limit,

@@ -3,6 +3,7 @@ package jinja
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"math"
@@ -20,25 +21,31 @@ func FromJSON(text []byte) (v any, err error) {
 	if !json.Valid(text) {
 		return nil, errors.New("invalid JSON")
 	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	return decode(d, 0), nil
+	d := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	return decode(d), nil
 }
 
-func decode(d *json.Decoder, depth int) any {
-	token, _ := d.Token() // The caller has validated the text.
-	if n, ok := token.(json.Number); ok {
-		return parseNumber(string(n))
-	} else if _, opens := token.(json.Delim); !opens {
-		return token
-	} else if depth > maxNesting {
+// decode reads the next value of a text that the caller has validated.
+func decode(d *jsontext.Decoder) any {
+	token, _ := d.ReadToken()
+	switch token.Kind() {
+	case jsontext.KindNull:
+		return nil
+	case jsontext.KindFalse, jsontext.KindTrue:
+		return token.Bool()
+	case jsontext.KindNumber:
+		return parseNumber(token.String())
+	case jsontext.KindString:
+		return token.String()
+	}
+	if d.StackDepth()-1 > maxNesting {
 		fail("%w: the JSON is nested too deeply", ErrLimit)
 	}
 	items := []any{}
-	for d.More() {
-		items = append(items, decode(d, depth+1))
+	for d.PeekKind() != jsontext.KindEndArray && d.PeekKind() != jsontext.KindEndObject {
+		items = append(items, decode(d))
 	}
-	if end, _ := d.Token(); end == json.Delim(']') {
+	if end, _ := d.ReadToken(); end.Kind() == jsontext.KindEndArray {
 		return items
 	}
 	object := new(dict)

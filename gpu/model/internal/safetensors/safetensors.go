@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -68,33 +69,28 @@ func ReadHeader(r io.ReaderAt, size uint64) (*Header, error) {
 
 // readEntries reads a JSON object one entry at a time, so that it stops at the limit before using much memory.
 func readEntries(header io.Reader) (map[string]json.RawMessage, error) {
-	// Decoding a name of invalid UTF-8 takes ten times its size, so the decoder may read only so far ahead for one.
-	const nameWindow = 1 << 20
-	window := &io.LimitedReader{R: header, N: maxHeaderSize}
-	d := json.NewDecoder(window)
+	d := jsontext.NewDecoder(header, jsontext.AllowDuplicateNames(true))
 	errLimit := fmt.Errorf("it exceeds the limit of %d tensors, each described in %d bytes", maxTensors, maxEntrySize)
-	if open, err := d.Token(); open != json.Delim('{') {
+	if open, err := d.ReadToken(); open.Kind() != jsontext.KindBeginObject {
 		return nil, cmp.Or(err, errors.New("it is not a JSON object"))
 	}
 	entries := map[string]json.RawMessage{}
-	for d.More() {
-		window.N = nameWindow
-		key, err := d.Token()
-		if err != nil && window.N == 0 {
-			return nil, errLimit
+	for d.PeekKind() != jsontext.KindEndObject {
+		key, err := d.ReadToken()
+		if err != nil {
+			return nil, err
 		}
-		window.N = maxHeaderSize
-		name, _ := key.(string) // The decoder accepts only a string here.
-		var value json.RawMessage
-		if err := cmp.Or(err, d.Decode(&value)); err != nil {
+		name := key.String()
+		value, err := d.ReadValue()
+		if err != nil {
 			return nil, err
 		}
 		if len(entries) == maxTensors || len(name) > maxEntrySize || len(value) > maxEntrySize && name != metadataKey {
 			return nil, errLimit
 		}
-		entries[name] = value
+		entries[name] = value.Clone()
 	}
-	_, err := d.Token()
+	_, err := d.ReadToken()
 	return entries, err
 }
 

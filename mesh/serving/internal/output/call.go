@@ -3,6 +3,7 @@ package output
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"slices"
@@ -61,13 +62,15 @@ func (d *Decoder) parseHeader(text string) (h header, _ outcome) {
 
 // parseObject reads a call that is a JSON object. If its name comes first, as usual, it stops at the arguments.
 func (d *Decoder) parseObject(text string) (h header, _ outcome) {
-	decoder := json.NewDecoder(strings.NewReader(text))
-	_, err := decoder.Token()
-	for err == nil && decoder.More() {
-		var key json.Token
-		if key, err = decoder.Token(); err != nil {
+	decoder := jsontext.NewDecoder(strings.NewReader(text),
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	_, err := decoder.ReadToken()
+	for err == nil {
+		var token jsontext.Token
+		if token, err = decoder.ReadToken(); err != nil || token.Kind() == jsontext.KindEndObject {
 			break
 		}
+		key := token.String()
 		isArguments := key == "arguments" || key == "parameters"
 		// Skip only one colon after the key. A streamed reply emits a tool call with two colons as plain text, and a
 		// reply that is parsed whole must give the same result.
@@ -78,8 +81,8 @@ func (d *Decoder) parseObject(text string) (h header, _ outcome) {
 		} else if !isArguments && key != "name" && key != "type" && key != "id" {
 			return h, notACall
 		}
-		var value json.RawMessage
-		if err = decoder.Decode(&value); err == nil && isArguments {
+		var value jsontext.Value
+		if value, err = decoder.ReadValue(); err == nil && isArguments {
 			h.arguments = string(Unquote(value))
 		} else if err == nil && key == "name" {
 			var name string
@@ -90,9 +93,6 @@ func (d *Decoder) parseObject(text string) (h header, _ outcome) {
 			}
 			h.tool = d.syntax.Tools[i]
 		}
-	}
-	if err == nil {
-		_, err = decoder.Token()
 	}
 	if h.arguments == "" && d.resumeAt > 0 { // After a marker, a name alone is a call.
 		h.arguments = "{}"

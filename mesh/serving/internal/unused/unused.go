@@ -4,7 +4,7 @@ package unused
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"reflect"
 	"slices"
 	"strings"
@@ -18,8 +18,8 @@ const MaxFields = 64
 //
 // The text must be one that json.Unmarshal has decoded into v. A struct that decodes itself must do so by its fields.
 func Fields(text []byte, v any) []string {
-	w := walker{in: json.NewDecoder(bytes.NewReader(text)), types: map[reflect.Type]map[string]reflect.Type{}}
-	w.in.UseNumber()
+	in := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	w := walker{in: in, types: map[reflect.Type]map[string]reflect.Type{}}
 	w.value("", reflect.TypeOf(v))
 	slices.Sort(w.found)
 	return w.found
@@ -27,7 +27,7 @@ func Fields(text []byte, v any) []string {
 
 // A walker reads a text once, beside its type.
 type walker struct {
-	in     *json.Decoder
+	in     *jsontext.Decoder
 	types  map[reflect.Type]map[string]reflect.Type // the fields of each type by their lower-case JSON names
 	found  []string
 	failed bool
@@ -54,42 +54,33 @@ func (w *walker) fieldsOf(t reflect.Type) map[string]reflect.Type {
 	return w.types[t]
 }
 
-// A skipped value remembers only whether it was null.
-type skipped struct{ isNull bool }
-
-func (s *skipped) UnmarshalJSON(b []byte) error {
-	s.isNull = string(b) == "null"
-	return nil
-}
-
 // value reads the next value, and reports whether it is null. The prefix is its path with a final dot, or empty.
 func (w *walker) value(prefix string, t reflect.Type) (isNull bool) {
 	fields := w.fieldsOf(t)
-	if len(fields) == 0 {
-		var s skipped
-		w.failed = w.failed || w.in.Decode(&s) != nil
-		return s.isNull
-	}
-	first := w.token()
-	switch first {
-	case json.Delim('['):
-		for !w.failed && w.in.More() {
+	kind := w.in.PeekKind()
+	switch {
+	case len(fields) > 0 && kind == jsontext.KindBeginArray:
+		w.token()
+		for !w.failed && w.in.PeekKind() != jsontext.KindEndArray {
 			w.value(prefix, t)
 		}
 		w.token()
-	case json.Delim('{'):
+	case len(fields) > 0 && kind == jsontext.KindBeginObject:
+		w.token()
 		w.members(prefix, fields)
 		w.token()
+	default:
+		w.failed = w.failed || w.in.SkipValue() != nil
 	}
-	return first == nil
+	return kind == jsontext.KindNull
 }
 
 // members reads the members of a JSON object, and notes those that fields lacks or that are repeated, unless they are
 // null.
 func (w *walker) members(prefix string, fields map[string]reflect.Type) {
 	var seen []string
-	for !w.failed && w.in.More() {
-		name, _ := w.token().(string)
+	for !w.failed && w.in.PeekKind() == jsontext.KindString {
+		name := w.token().String()
 		key := strings.ToLower(name) // Package json ignores case.
 		t, isKnown := fields[key]
 		isNull := w.value(prefix+name+".", t)
@@ -105,8 +96,8 @@ func (w *walker) members(prefix string, fields map[string]reflect.Type) {
 	}
 }
 
-func (w *walker) token() json.Token {
-	t, err := w.in.Token()
+func (w *walker) token() jsontext.Token {
+	t, err := w.in.ReadToken()
 	w.failed = w.failed || err != nil
 	return t
 }
