@@ -16,21 +16,34 @@ type closure struct {
 
 // namedFunction returns the package-level function that an expression names, or nil.
 func (t *translator) namedFunction(e ast.Expr) *closure {
-	switch e := ast.Unparen(e).(type) {
-	case *ast.IndexExpr:
-		return t.namedFunction(e.X)
-	case *ast.IndexListExpr:
-		return t.namedFunction(e.X)
+	switch e := unindexed(e).(type) {
 	case *ast.SelectorExpr:
 		if t.info().Selections[e] == nil {
 			return t.namedFunction(e.Sel)
 		}
 	case *ast.Ident:
 		if f, ok := t.info().Uses[e].(*types.Func); ok {
-			return &closure{declared: f, typeArguments: t.frame.types.substituteAll(t.info().Instances[e].TypeArgs)}
+			return &closure{declared: f, typeArguments: t.typeArguments(e)}
 		}
 	}
 	return nil
+}
+
+// unindexed returns an expression without its parentheses and its last brackets, which may hold type arguments.
+func unindexed(e ast.Expr) ast.Expr {
+	switch e := ast.Unparen(e).(type) {
+	case *ast.IndexExpr:
+		return ast.Unparen(e.X)
+	case *ast.IndexListExpr:
+		return ast.Unparen(e.X)
+	default:
+		return e
+	}
+}
+
+// typeArguments returns the explicit or inferred type arguments at a use of a generic function's or method's name.
+func (t *translator) typeArguments(name *ast.Ident) []types.Type {
+	return t.frame.types.substituteAll(t.info().Instances[name].TypeArgs)
 }
 
 // call translates a call expression, which may be a conversion, a built-in function, an intrinsic or a call to inline.
@@ -42,7 +55,7 @@ func (t *translator) call(e *ast.CallExpr) []operand {
 		return t.builtin(name, e)
 	}
 	t.hoist(append([]ast.Expr{e.Fun}, e.Args...)...)
-	f, arguments := t.callee(ast.Unparen(e.Fun))
+	f, arguments := t.callee(e.Fun)
 	arguments = append(arguments, t.arguments(e)...)
 	if results, ok := t.intrinsic(f, arguments); ok {
 		return results
@@ -52,7 +65,7 @@ func (t *translator) call(e *ast.CallExpr) []operand {
 
 // callee returns the function that a call names, and the receiver of a method.
 func (t *translator) callee(e ast.Expr) (f *closure, receiver []operand) {
-	selector, _ := e.(*ast.SelectorExpr)
+	selector, _ := unindexed(e).(*ast.SelectorExpr)
 	selection := t.info().Selections[selector]
 	if selection == nil || selection.Kind() != types.MethodVal {
 		f = t.number(e).function
@@ -72,7 +85,8 @@ func (t *translator) callee(e ast.Expr) (f *closure, receiver []operand) {
 	} else if !is[*types.Pointer](o.typ) {
 		o = t.pointerTo(o)
 	}
-	return &closure{declared: method, typeArguments: slices.Collect(receiverType(method).TypeArgs().Types())}, []operand{o}
+	ofReceiver := slices.Collect(receiverType(method).TypeArgs().Types())
+	return &closure{declared: method, typeArguments: append(ofReceiver, t.typeArguments(selector.Sel)...)}, []operand{o}
 }
 
 // values evaluates a list of expressions, or one with several values.

@@ -4,12 +4,11 @@ import (
 	"go/ast"
 	goconstant "go/constant"
 	"go/types"
-	"slices"
 )
 
 // A member is an element or a field that a composite literal sets.
 type member struct {
-	index int
+	path  []int // has one index, or more for a promoted field
 	value ast.Expr
 }
 
@@ -20,15 +19,18 @@ func (t *translator) members(e *ast.CompositeLit, typ types.Type) (all []member,
 	structure, isStruct := typ.Underlying().(*types.Struct)
 	index, length := 0, 0
 	for _, value := range e.Elts {
-		if pair, ok := value.(*ast.KeyValueExpr); ok && isStruct {
-			name := pair.Key.(*ast.Ident).Name
-			index = slices.IndexFunc(fieldsOf(structure), func(f *types.Var) bool { return f.Name() == name })
-			value = pair.Value
-		} else if ok {
+		pair, hasKey := value.(*ast.KeyValueExpr)
+		if hasKey && isStruct {
+			field := t.info().Uses[pair.Key.(*ast.Ident)]
+			_, path, _ := types.LookupFieldOrMethod(structure, false, field.Pkg(), field.Name())
+			all = append(all, member{path, pair.Value})
+			continue
+		}
+		if hasKey {
 			key, _ := goconstant.Int64Val(goconstant.ToInt(t.info().Types[pair.Key].Value))
 			index, value = int(key), pair.Value
 		}
-		all = append(all, member{index, value})
+		all = append(all, member{[]int{index}, value})
 		index++
 		length = max(length, index)
 	}
@@ -40,9 +42,9 @@ func (t *translator) members(e *ast.CompositeLit, typ types.Type) (all []member,
 
 func (t *translator) member(o operand, m member) operand {
 	if is[*types.Struct](o.typ) {
-		return t.field(o, m.index)
+		return t.follow(o, m.path)
 	}
-	return t.element(o, word(uint32(m.index)))
+	return t.element(o, word(uint32(m.path[0])))
 }
 
 func (t *translator) literal(e *ast.CompositeLit) operand {

@@ -24,7 +24,7 @@ import (
 )
 
 // GoVersion is the oldest release of Go that builds the SDK.
-const GoVersion = "1.26.0"
+const GoVersion = "1.27.0"
 
 // sums holds the go.sum lines of the libraries that the SDK imports.
 //
