@@ -69,7 +69,7 @@ func (p *Pool) ensureCompiled(
 	if w.linked[s.Module] {
 		return end, false, nil
 	}
-	entry := p.cfg.entry(tenant, s.Module, w.hello.Version)
+	entry := p.cfg.entry(tenant, s.Module, compilerVersion())
 	if !codecache.IsSealed(entry) {
 		if end, err = p.compile(ctx, entry, s, h); err != nil || end.End != Exited {
 			return end, true, err

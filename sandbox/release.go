@@ -38,9 +38,9 @@ type ReleaseModule struct {
 // NewRelease returns a Release that keeps its machine code in dir. The function modules lists the release's modules,
 // and is called whenever a tenant runs a module that it has not run before.
 func NewRelease(dir string, modules func() []ReleaseModule) *Release {
-	compiler := fmt.Sprintln(Versions(), runtime.GOOS, runtime.GOARCH, cpu.X86, cpu.ARM64)
+	compiler := fmt.Sprintln(compilerVersion(), runtime.GOOS, runtime.GOARCH, cpu.X86, cpu.ARM64)
 	program, _ := os.Executable()
-	if info, err := os.Stat(program); err == nil { // Builds between releases have the same Versions.
+	if info, err := os.Stat(program); err == nil { // Builds between releases have the same version.
 		compiler += fmt.Sprintln(info.Size(), info.ModTime().UnixNano())
 	}
 	return &Release{modules, compiler, codecache.Cache{Dir: dir, MaxSize: maxReleaseCode}}

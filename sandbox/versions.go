@@ -3,22 +3,31 @@ package sandbox
 import (
 	"fmt"
 	"runtime/debug"
-	"strings"
 
 	"idlemesh/sandbox/wasmbin"
 )
 
-// Versions returns the versions of the software in this program that can affect a run's results.
+// semantics names the behaviour of WebAssembly and WASI that stored transcripts, snapshots and receipts rely on. It is
+// the release of wazero that defined this behaviour, and stays the same when the library is upgraded.
+const semantics = "wazero 1.12.0"
+
+// Versions identifies all that can affect a run's results. A transcript replays only under the same string.
 func Versions() string {
-	wazero := "unknown"
+	return fmt.Sprintf("%s, rewriter %d%s", semantics, wasmbin.Version, WASIVersion)
+}
+
+// compilerVersion identifies all that can affect a module's machine code, which is only ever cached.
+func compilerVersion() string {
+	var libraries []*debug.Module
 	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, d := range info.Deps {
-			if d.Path == "github.com/tetratelabs/wazero" {
-				wazero = d.Version
-			}
+		libraries = info.Deps
+	}
+	for _, library := range libraries {
+		if library.Path == "github.com/tetratelabs/wazero" {
+			return Versions() + ", compiler " + library.Version
 		}
 	}
-	return fmt.Sprintf("wazero %s, rewriter %d", strings.TrimPrefix(wazero, "v"), wasmbin.Version) + WASIVersion
+	return Versions()
 }
 
 // MeteredCode returns the name that follows each code offset in the stack trace of a module with DWARF, as in
