@@ -51,8 +51,8 @@ func (b bundle) wheelTag() (string, error) {
 	switch b.target.os {
 	case "windows":
 		return "py3-none-win_" + b.target.arch, nil
-	case "darwin": // Go 1.26 needs macOS 12.
-		return "py3-none-macosx_12_0_" + strings.Replace(arch, "aarch64", "arm64", 1), nil
+	case "darwin": // Go 1.27 needs macOS 13.
+		return "py3-none-macosx_13_0_" + strings.Replace(arch, "aarch64", "arm64", 1), nil
 	}
 	glibc, err := minGlibc(b.program)
 	return "py3-none-manylinux_" + strings.Replace(glibc, ".", "_", 1) + "_" + arch, err

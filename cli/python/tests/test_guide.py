@@ -6,8 +6,6 @@ import re
 import runpy
 import shlex
 import subprocess
-import sys
-import sysconfig
 from pathlib import Path
 
 import pytest
@@ -24,6 +22,8 @@ PAGES = (
     "docs/python-scripts.md",
     "README.md",
 )
+# Users have this Python. The other tests run on that of .python-version, for which all of their libraries have wheels.
+LATEST_PYTHON = "python3.15"
 
 
 @pytest.fixture
@@ -58,14 +58,19 @@ def assert_has_learned(directory):
 def test_training_script_runs(tmp_path):
     for program, *arguments in trainer_commands(tmp_path, "docs/python.md", "README.md"):
         if program == "python":
-            subprocess.run([sys.executable, *arguments], cwd=tmp_path, check=True)
+            subprocess.run([LATEST_PYTHON, *arguments], cwd=tmp_path, check=True)
     assert_has_learned(tmp_path)
 
 
+def packages_of(python):
+    code = "import sysconfig; print(sysconfig.get_path('purelib'))"
+    return Path(subprocess.check_output([python, "-c", code], text=True).strip())
+
+
 def new_environment(home):
-    subprocess.run([sys.executable, "-m", "venv", home], check=True)
-    packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
-    (packages / "torch.pth").write_text(sysconfig.get_path("purelib"))  # This saves installing PyTorch again.
+    subprocess.run([LATEST_PYTHON, "-m", "venv", home], check=True)
+    # This saves installing PyTorch again.
+    (packages_of(home / "bin/python") / "torch.pth").write_text(str(packages_of(LATEST_PYTHON)))
 
 
 @pytest.mark.campaign("installs")
@@ -96,16 +101,21 @@ def git_url(directory):
 
 
 @pytest.mark.campaign("installs")
-@pytest.mark.parametrize("source", [wheel, git_url])
-def test_examples_run_in_a_new_installation_without_go(source, examples, tmp_path, monkeypatch):
+@pytest.mark.parametrize("source, has_target", [(wheel, False), (wheel, True), (git_url, False)])
+def test_examples_run_in_a_new_installation_without_go(source, has_target, examples, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH")
-    home = tmp_path / "user"
+    home, target = tmp_path / "user", tmp_path / "target"
     new_environment(home)
-    subprocess.run([home / "bin" / "pip", "install", "-q", "--disable-pip-version-check", source(tmp_path)], check=True)
+    flags = ["--no-deps", "--target", target] if has_target else []
+    subprocess.run([home / "bin/pip", "install", "-q", *flags, source(tmp_path)], check=True)
 
-    bytecode = os.environ.get("PYTHONPYCACHEPREFIX", "")
-    as_user = {"cwd": home, "env": {"HOME": home, "PATH": str(home / "bin"), "PYTHONPYCACHEPREFIX": bytecode}}
+    passed_on = ("PYTHONPYCACHEPREFIX", "HF_", "SSL_")
+    environment = {name: value for name, value in os.environ.items() if name.startswith(passed_on)}
+    environment |= {"HOME": home, "PATH": str(home / "bin"), "PYTHONPATH": str(target)}
+    as_user = {"cwd": home, "env": environment, "check": True}
     try:
-        subprocess.run(["python", examples], check=True, **as_user)
+        subprocess.run(["python", examples], **as_user)
+        subprocess.run(trainer_commands(home, "README.md")[-1], **as_user)
     finally:
-        subprocess.run(["meshctl", "node", "stop"], check=True, **as_user)
+        subprocess.run([(target if has_target else home) / "bin/meshctl", "node", "stop"], **as_user)
+    assert_has_learned(home)

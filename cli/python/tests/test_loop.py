@@ -59,7 +59,6 @@ def test_twenty_steps_follow_pytorch(case):
         torch.testing.assert_close(*(run_locally(f, batches[:3]) for f in (step, local_step)), rtol=1e-4, atol=1e-5)
 
 
-@pytest.mark.since_pytorch(2, 9)
 @pytest.mark.campaign("pytorch")
 def test_muon_follows_pytorch_in_float32(monkeypatch):
     """Muon orthogonalises in bfloat16, and the mesh computes that in float32."""

@@ -26,8 +26,8 @@ def test_meshctl_is_found_after_pip_install_with_a_target(tmp_path):
 
 
 def test_old_pytorch_is_refused_and_a_new_one_warned_of(monkeypatch):
-    monkeypatch.setattr(torch, "__version__", "2.5.1+cu124")
-    with pytest.raises(idlemesh.Unsupported, match=r"PyTorch 2.5.1\+cu124 is too old; install 2.6"):
+    monkeypatch.setattr(torch, "__version__", "2.8.0+cu128")
+    with pytest.raises(idlemesh.Unsupported, match=r"PyTorch 2.8.0\+cu128 is too old; install 2.9"):
         idlemesh.loop(print, [], state=[])
     monkeypatch.setattr(torch, "__version__", "3.0.0")
     with pytest.warns(UserWarning, match="PyTorch 3.0.0 is newer"):

@@ -4,7 +4,7 @@ import re
 
 from .errors import Unsupported, warn
 
-OLDEST = (2, 6)
+OLDEST = (2, 9)  # This is the first release for Python 3.14.
 NEWEST = (2, 16)
 
 

@@ -298,7 +298,7 @@ class _CompilerFlags:
     def _count(self, change: int) -> None:
         with self._lock:
             if self._users == 0:
-                names = (name for name in ("is_compiling", "is_exporting") if hasattr(torch.compiler, name))
+                names = ("is_compiling", "is_exporting")
                 self._originals = {name: getattr(torch.compiler, name) for name in names}
             self._users += change
             for name, original in self._originals.items():

@@ -18,22 +18,21 @@ from .._format.contract import MESSAGES_VARIABLE
 from .messages import error_of
 from .transfers import show_progress
 
+_PROGRAM_NAMES = ("meshctl", "meshctl.exe")
+
 
 @functools.cache
 def executable() -> str:
     """Returns the meshctl that IDLEMESH_MESHCTL names, or else the wheel's own, or else the one on the PATH."""
     if named := os.environ.get("IDLEMESH_MESHCTL"):
         return named
-    try:
-        for file in metadata.files("idlemesh") or []:
-            if file.name not in ("meshctl", "meshctl.exe"):
-                continue
-            # pip install --target moves the program to bin, but records the place from which it came.
-            for path in (Path(file.locate()), Path(PACKAGE).parent / "bin" / file.name):
-                if path.is_file():
-                    return os.fspath(path)
-    except metadata.PackageNotFoundError:
-        pass  # The package runs from a clone.
+    for wheel in metadata.distributions(name="idlemesh"):
+        # pip install --target moves the program to bin, but records the place from which it came.
+        candidates = [Path(str(file.locate())) for file in wheel.files or []]
+        candidates += [Path(PACKAGE).parent / "bin" / name for name in _PROGRAM_NAMES]
+        for path in candidates:
+            if path.name in _PROGRAM_NAMES and path.is_file():
+                return os.fspath(path)
     if found := shutil.which("meshctl"):
         return found
     raise Error("cannot find meshctl; install this package with pip, or set IDLEMESH_MESHCTL")

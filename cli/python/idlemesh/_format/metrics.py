@@ -46,7 +46,7 @@ def by_name(steps: Iterable[dict[str, float]]) -> dict[str, list[float]]:
 
 
 def plain_sum(values: Iterable[float], total: float = 0.0) -> float:
-    """Adds from left to right, as the runner does. The built-in sum compensates for rounding from Python 3.12 on."""
+    """Adds from left to right, as the runner does. The built-in sum compensates for rounding."""
     for value in values:
         total += value
     return total
