@@ -36,7 +36,7 @@ func samples() map[string]sample {
 	return map[string]sample{
 		"hello": {build: buildsGo("../wasm-examples/hello")},
 		"correlate, C": {
-			build: builds("clang-14 --target=wasm32-wasi -O2 -Isandbox/guest/c -o OUT/m.wasm " +
+			build: builds("clang-22 --target=wasm32-wasi -O2 -Isandbox/guest/c -o OUT/m.wasm " +
 				"wasm-examples/correlate/c/main.c -lm"),
 			inputs: table,
 		},
@@ -53,9 +53,9 @@ func slowSamples() map[string]sample {
 		"correlate, AssemblyScript": {build: builds("asc wasm-examples/correlate/assemblyscript/main.ts -O " +
 			"--exportStart _start --use abort=sandbox/guest/assemblyscript/wasi/aborted -o OUT/m.wasm"),
 			inputs: table},
-		"correlate, Rust": {build: builds("/usr/bin/rustc --edition 2021 --target wasm32-wasi -O --crate-name "+
+		"correlate, Rust": {build: builds("rustc --edition 2024 --target wasm32-wasip1 -O --crate-name "+
 			"idlemesh --crate-type rlib -o OUT/libidlemesh.rlib sandbox/guest/rust/src/lib.rs",
-			"/usr/bin/rustc --edition 2021 --target wasm32-wasi -O --extern idlemesh=OUT/libidlemesh.rlib -o "+
+			"rustc --edition 2024 --target wasm32-wasip1 -O --extern idlemesh=OUT/libidlemesh.rlib -o "+
 				"OUT/m.wasm wasm-examples/correlate/rust/main.rs"), inputs: table},
 		"search": {
 			build: buildsGo("../wasm-examples/search"), args: []string{"-k", "2", "what", "is", "the", "question"},
@@ -101,11 +101,11 @@ func requireTool(t *testing.T, tool string) {
 	}
 	var probe *exec.Cmd
 	switch filepath.Base(tool) {
-	case "clang-14":
+	case "clang-22":
 		probe = exec.Command(tool, "--target=wasm32-wasi", "-x", "c", "-o", "probe.wasm", "-")
 		probe.Stdin = strings.NewReader("int main(void) { return 0; }")
 	case "rustc":
-		probe = exec.Command(tool, "--target", "wasm32-wasi", "-o", "probe.wasm", "-")
+		probe = exec.Command(tool, "--target", "wasm32-wasip1", "-o", "probe.wasm", "-")
 		probe.Stdin = strings.NewReader("fn main() {}")
 	default:
 		return

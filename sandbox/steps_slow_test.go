@@ -28,7 +28,7 @@ func TestPrimes(t *testing.T) {
 	all := map[string]sample{
 		"Go": {build: buildsGo("../wasm-examples/primes", "-buildmode=c-shared")},
 		"C": {
-			build: builds("clang-14 --target=wasm32-wasi -O2 -mexec-model=reactor -o OUT/m.wasm wasm-examples/primes/c/main.c"),
+			build: builds("clang-22 --target=wasm32-wasi -O2 -mexec-model=reactor -o OUT/m.wasm wasm-examples/primes/c/main.c"),
 		},
 	}
 	if slowRuns() > 0 {

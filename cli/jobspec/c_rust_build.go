@@ -68,7 +68,7 @@ func buildWithMake(ctx context.Context, t term.Terminal, dir, target string, fla
 func buildWithCargo(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
 	var messages bytes.Buffer
 	err := runBuilder(ctx, t, dir, &messages, "cargo", "build", "--quiet", "--release",
-		"--target", rustTarget(ctx, dir), "--message-format", "json-render-diagnostics")
+		"--target", "wasm32-wasip1", "--message-format", "json-render-diagnostics")
 	if err != nil {
 		return nil, err
 	}
@@ -78,16 +78,6 @@ func buildWithCargo(ctx context.Context, t term.Terminal, dir string) ([]byte, e
 			"submit: cargo has built %d modules in %s, want one", len(modules), dir)
 	}
 	return readBuilt(modules[0])
-}
-
-// rustTarget returns the name that the directory's rustc has for WASI preview 1.
-func rustTarget(ctx context.Context, dir string) string {
-	list := exec.CommandContext(ctx, "rustc", "--print", "target-list")
-	list.Dir = dir
-	if targets, err := list.Output(); err == nil && !bytes.Contains(targets, []byte("wasm32-wasip1")) {
-		return "wasm32-wasi"
-	}
-	return "wasm32-wasip1"
 }
 
 // modulesIn returns the paths of the modules that cargo's messages name.

@@ -72,13 +72,15 @@ var languages = []language{
 		param:   func(name, typ string) string { return typ + name },
 	},
 	{file: "rust/src/abi.rs",
-		head: "//! Raw host functions and constants. The crate root wraps them in a safe API.\n",
+		head: "//! Raw host functions and constants. The crate root wraps them in a safe API.\n\n" +
+			"// Names such as read and write belong to an import module, so they do not clash with those of libc.\n" +
+			"#![allow(invalid_runtime_symbol_definitions, suspicious_runtime_symbol_definitions)]\n",
 		constant: func(group, name, value string) string {
 			return fmt.Sprintf("pub const %s: %s = %s;",
 				name, map[string]string{"op": "u16", "flag": "u16", "type": "u8", "size": "usize"}[group], value)
 		},
 		module: func(name string) (string, string) {
-			return fmt.Sprintf("pub mod %s {\n    #[link(wasm_import_module = %q)]\n    extern \"C\" {\n",
+			return fmt.Sprintf("pub mod %s {\n    #[link(wasm_import_module = %q)]\n    unsafe extern \"C\" {\n",
 				name, name), "    }\n}\n"
 		},
 		function: func(f sandbox.HostFunc, params []string, result bool) string {

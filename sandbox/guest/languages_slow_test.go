@@ -31,23 +31,21 @@ type compiler struct {
 
 const example = "wasm-examples/correlate/"
 
-var rustTools = []string{"/usr/bin/rustc", "/usr/lib/rustlib/wasm32-wasi"}
-
 var compilers = map[string]compiler{
 	"go": {"main.go", []string{"env", "go"}, func(_ *testing.T, source, out string) [][]string {
 		return [][]string{{"env", "GOOS=wasip1", "GOARCH=wasm", "GOFLAGS=-trimpath", "go", "build", "-o", out, source}}
 	}},
-	"c": {"main.c", []string{"clang-14", "wasm-ld-14"}, func(_ *testing.T, source, out string) [][]string {
+	"c": {"main.c", []string{"clang-22", "wasm-ld-22"}, func(_ *testing.T, source, out string) [][]string {
 		return [][]string{
 			{
-				"clang-14", "--target=wasm32-wasi", "-O2", "-Wall", "-Wextra", "-Werror", "-Isandbox/guest/c",
-				"-o", out, source, "-lm",
+				"clang-22", "--target=wasm32-wasi", "-Wno-deprecated", "-std=gnu23", "-O2", "-Wall", "-Wextra", "-Werror",
+				"--no-wasm-opt", "-Isandbox/guest/c", "-o", out, source, "-lm",
 			},
 		}
 	}},
-	"rust": {"main.rs", rustTools, func(t *testing.T, source, out string) [][]string {
+	"rust": {"main.rs", []string{"rustc"}, func(t *testing.T, source, out string) [][]string {
 		lib := filepath.Join(t.TempDir(), "libidlemesh.rlib")
-		rustc := []string{"/usr/bin/rustc", "--edition", "2021", "--target", "wasm32-wasi", "-O", "-D", "warnings"}
+		rustc := []string{"rustc", "--edition", "2024", "--target", "wasm32-wasip1", "-O", "-D", "warnings"}
 		return [][]string{
 			append(rustc[:len(rustc):len(rustc)], "--crate-name", "idlemesh", "--crate-type", "rlib", "-o", lib,
 				"sandbox/guest/rust/src/lib.rs"),

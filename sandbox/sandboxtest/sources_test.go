@@ -9,7 +9,7 @@ import (
 
 func TestHashFollowsEverySourceOfAGuest(t *testing.T) {
 	original := fstest.MapFS{
-		"go.mod":       {Data: []byte("module guest\ngo 1.26\n")},
+		"go.mod":       {Data: []byte("module guest\ngo 1.27\n")},
 		"main.go":      {Data: []byte("package main\nimport _ \"guest/lib\"\nfunc main() {}\n")},
 		"lib/lib.go":   {Data: []byte("package lib\nimport _ \"embed\"\n//go:embed text.txt\nvar Text string\n")},
 		"lib/text.txt": {Data: []byte("one")},

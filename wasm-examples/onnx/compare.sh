@@ -9,7 +9,7 @@ source .ci/env
 [ $# -gt 0 ] || set -- accuracy speed
 models=${MODELS:-$IDLEMESH_TOOLS/onnx-models} python=${PYTHON:-$IDLEMESH_TOOLS/torch/bin/python3}
 if [ -z "${PYTHON:-}" ]; then
-  [ -x "$python" ] || micromamba create -y -q -p "$IDLEMESH_TOOLS/torch" -c conda-forge python=3.11 pip
+  [ -x "$python" ] || micromamba create -y -q -p "$IDLEMESH_TOOLS/torch" -c conda-forge python=3.14 pip
   "$python" -m pip install -q torch==2.13.0 torchvision==0.28.0 transformers==4.57.6 optimum-onnx==0.1.0 \
     onnx==1.24.0 onnxruntime==1.32.0 timm==1.0.32 pillow==12.3.0 soundfile==0.14.0 sentencepiece
 fi

@@ -26,7 +26,7 @@ import (
 // load does what meshctl submit does with a module or a directory.
 func load(t *testing.T, path string) ([]byte, error) {
 	t.Helper()
-	proctest.Need(t, "make", "clang-14", "/usr/bin/rustc")
+	proctest.Need(t, "make", "clang-22", "rustc")
 	var stderr bytes.Buffer
 	job := jobspec.Options{Source: jobspec.Setting{Text: path}}
 	err := job.Load(t.Context(), term.Terminal{In: bytes.NewReader(nil), Err: &stderr}, new(modelfit.Fitter))
@@ -161,7 +161,7 @@ int main(void) {
 	if got := runner(t, module)(""); !strings.Contains(got, want) {
 		t.Errorf("a buffer gets %q", got)
 	}
-	compile := exec.Command("clang-14", "--target=wasm32-wasi", "-I../../../sandbox/guest/c", "-fsyntax-only",
+	compile := exec.Command("clang-22", "--target=wasm32-wasi", "-I../../../sandbox/guest/c", "-fsyntax-only",
 		filepath.Join(passing("array"), "main.c"))
 	if said, err := compile.CombinedOutput(); err == nil || !strings.Contains(string(said), want) {
 		t.Errorf("an array gets %v: %s", err, said)
@@ -170,11 +170,11 @@ int main(void) {
 
 // Slow: It runs the compiler of C.
 func TestModulesFromOtherBuilds(t *testing.T) {
-	proctest.Need(t, "clang-14")
+	proctest.Need(t, "clang-22")
 	build := func(flags ...string) string {
 		out := filepath.Join(t.TempDir(), "module.wasm")
 		flags = append(flags, "--target=wasm32-wasi", "-I../../../sandbox/guest/c", "-o", out, "testdata/c/main.c")
-		if said, err := exec.Command("clang-14", flags...).CombinedOutput(); err != nil {
+		if said, err := exec.Command("clang-22", flags...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, said)
 		}
 		return out
@@ -182,7 +182,7 @@ func TestModulesFromOtherBuilds(t *testing.T) {
 	// This module is not optimised, has no lines, and has too many constants.
 	const ballast = "const char ballast[400000] = {1};\n"
 	padding := filepath.Join(writeSource(t, "ballast.c", ballast), "ballast.c")
-	module, err := load(t, build("-Wall", "-Wextra", "-Werror", "-Wl,--export=ballast", padding))
+	module, err := load(t, build("-Wall", "-Wextra", "-Werror", "-Wno-deprecated", "-Wl,--export=ballast", padding))
 	if err != nil {
 		t.Fatal(err)
 	}

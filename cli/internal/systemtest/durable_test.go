@@ -105,15 +105,14 @@ func TestDurableService(t *testing.T) {
 
 func TestDurableServicesInOtherLanguages(t *testing.T) {
 	t.Parallel()
-	const rustc = "/usr/bin/rustc"
-	proctest.Need(t, "clang-14", rustc)
+	proctest.Need(t, "clang-22", "rustc")
 	m := newMesh(t)
-	m.tool("clang-14", "--target=wasm32-wasi", "-O2", "-mexec-model=reactor", "-I", proctest.Source(t, "sandbox/guest/c"),
+	m.tool("clang-22", "--target=wasm32-wasi", "-O2", "-mexec-model=reactor", "-I", proctest.Source(t, "sandbox/guest/c"),
 		"-o", "c.wasm", m.testdata("durable/total.c"))
-	rust := []string{"--edition", "2021", "--target", "wasm32-wasi", "-O"}
-	m.tool(rustc, append(rust, "--crate-name", "idlemesh", "--crate-type", "rlib", "-o", "libidlemesh.rlib",
+	rust := []string{"--edition", "2024", "--target", "wasm32-wasip1", "-O"}
+	m.tool("rustc", append(rust, "--crate-name", "idlemesh", "--crate-type", "rlib", "-o", "libidlemesh.rlib",
 		proctest.Source(t, "sandbox/guest/rust/src/lib.rs"))...)
-	m.tool(rustc, append(rust, "--crate-type", "cdylib", "--extern", "idlemesh=libidlemesh.rlib", "-o", "rust.wasm",
+	m.tool("rustc", append(rust, "--crate-type", "cdylib", "--extern", "idlemesh=libidlemesh.rlib", "-o", "rust.wasm",
 		m.testdata("durable/total.rs"))...)
 	m.StartGateway()
 	m.StartCPUProvider(provider)

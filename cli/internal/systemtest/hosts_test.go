@@ -34,7 +34,7 @@ func forHost(host, text string) string {
 // onNetwork runs a subtest on new hosts, which reach only each other.
 func onNetwork(t *testing.T, name string, test func(network)) {
 	t.Run(name, func(t *testing.T) {
-		proctest.Need(t, "nft", "sysctl", "clang-14", "python3", "tinyproxy", "/dev/net/tun")
+		proctest.Need(t, "nft", "sysctl", "clang-22", "python3", "tinyproxy", "/dev/net/tun")
 		proctest.Isolate(t, func() { test(newNetwork(t)) })
 	})
 }
@@ -210,7 +210,7 @@ func (n network) addProvider(name string) {
 
 // module compiles a module of testdata/networks, and returns its file's name.
 func (n network) module(name string) string {
-	n.tool("clang-14", "--target=wasm32-wasi", "-O1", "-o", name+".wasm", n.testdata("networks/"+name+".c"))
+	n.tool("clang-22", "--target=wasm32-wasi", "-O1", "-o", name+".wasm", n.testdata("networks/"+name+".c"))
 	return name + ".wasm"
 }
 

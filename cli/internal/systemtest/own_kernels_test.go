@@ -12,7 +12,7 @@ import (
 // TestOwnerAllowsOwnKernelsOnAGPU runs a stranger's kernels in C on the PTX interpreter, with a check.
 func TestOwnerAllowsOwnKernelsOnAGPU(t *testing.T) {
 	t.Parallel()
-	proctest.Need(t, "gcc", "make", "clang-14")
+	proctest.Need(t, "gcc", "make", "clang-22")
 	m := newMesh(t)
 	m.library("libcuda.so.1", "gpu/cuda/testdata/interpreter/libcuda.c", "-O2", "-DINTERPRETER", `-DLOG=""`, "-lm")
 	m.AddEnv(provider, "LD_LIBRARY_PATH="+m.Path("lib"))

@@ -1,6 +1,6 @@
 // The Idlemesh guest API for C: job progress, logs and metrics, and device buffers and kernels.
 //
-// It needs only the headers beside it, and works only with --target=wasm32-wasi. A module has a
+// It needs only the headers beside it, and works only for WASI preview 1. A module has a
 // single thread, and every call blocks it. A failed device call returns handle 0 or a non-zero status,
 // and mesh_error returns the reason. Names that start with mesh__ are private.
 #ifndef IDLEMESH_H

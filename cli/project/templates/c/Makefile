@@ -1,9 +1,14 @@
-# Use the first clang that can link for WASI. Override it with make CLANG=...
-CLANG ?= $(shell for c in "$${WASI_SDK_PATH:-/opt/wasi-sdk}/bin/clang" clang /usr/bin/clang-[0-9]*; do \
-	test -f "$$("$$c" --target=wasm32-wasi -print-libgcc-file-name 2>/dev/null)" && echo "$$c" && break; done)
+# Use the first clang that has the libraries for WASI. Override it with make CLANG=...
+# Debian 12 keeps them under the target's former name, wasm32-wasi, which recent versions of clang call deprecated.
+CLANG ?= "$${WASI_SDK_PATH:-/opt/wasi-sdk}/bin/clang" clang $$(ls -r /usr/bin/clang-[0-9]* 2>/dev/null)
+COMPILER := $(shell for c in $(CLANG); do for t in wasm32-wasip1 wasm32-wasi; do \
+	test -f "$$("$$c" --target=$$t -print-libgcc-file-name 2>/dev/null)" && \
+	test -f "$$("$$c" --target=$$t -print-file-name=libc.a 2>/dev/null)" && echo "'$$c' --target=$$t" && exit; done; done)
 MISSING = no clang for WASI: install wasi-sdk, or on Debian: apt install clang lld wasi-libc libclang-rt-dev-wasm32
 
-CC = "$(or $(CLANG),$(error $(MISSING)))" --target=wasm32-wasi
+CC = $(or $(COMPILER),$(error $(MISSING))) -Wno-deprecated
+# The language is C23, under the name that every version of clang accepts.
+CFLAGS = -std=gnu2x -O2 -g -Wall
 
 # PROJECT is empty, unless the SDK and the results are in another directory than the sources.
 # Linking is a step of its own, because with -O it would run wasm-opt, which drops the names and lines of kernels.
@@ -12,4 +17,4 @@ $(PROJECT)module.wasm: $(patsubst %.c,$(PROJECT)target/%.o,$(wildcard *.c))
 
 $(PROJECT)target/%.o: %.c $(wildcard *.h $(PROJECT)idlemesh/*.h)
 	@mkdir -p $(@D)
-	$(CC) -O2 -g -Wall -I$(PROJECT)idlemesh -c -o $@ $<
+	$(CC) $(CFLAGS) -I$(PROJECT)idlemesh -c -o $@ $<

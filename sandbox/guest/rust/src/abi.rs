@@ -2,6 +2,9 @@
 
 //! Raw host functions and constants. The crate root wraps them in a safe API.
 
+// Names such as read and write belong to an import module, so they do not clash with those of libc.
+#![allow(invalid_runtime_symbol_definitions, suspicious_runtime_symbol_definitions)]
+
 // Sizes.
 pub const COMMAND_SIZE: usize = 128; // size of a command in bytes
 pub const MAX_COMMANDS: usize = 4096; // maximum number of commands in a list
@@ -124,7 +127,7 @@ pub const TYPE_MXFP4: u8 = 29;
 // mesh_job_v1
 pub mod mesh_job_v1 {
     #[link(wasm_import_module = "mesh_job_v1")]
-    extern "C" {
+    unsafe extern "C" {
         // Reports the job's progress, in units of its choice, with a status text that is truncated to 1024 bytes; total 0 means unknown. At most about 50 reports per second are forwarded, and the last one always is. Since 1.
         pub fn progress(done: u64, total: u64, ptr: *const u8, len: u32);
         // Writes one log line; level is 0 debug, 1 info, 2 warn or 3 error, and higher values count as 3. The limits are 4096 bytes per line, and 10000 lines and 1 MiB per run. Since 1.
@@ -151,7 +154,7 @@ pub mod mesh_job_v1 {
 // mesh_gpu_v1
 pub mod mesh_gpu_v1 {
     #[link(wasm_import_module = "mesh_gpu_v1")]
-    extern "C" {
+    unsafe extern "C" {
         // Allocates size bytes of zeroed device memory; 0 means failure because the device is full or the job's quota is exceeded. If the job fails afterwards, it is reported as over its limit. Since 1.
         pub fn alloc(size: u64) -> u32;
         // Zeroes and releases the buffer. An unknown buffer has no effect other than setting last_error. Since 1.
@@ -186,7 +189,7 @@ pub mod mesh_gpu_v1 {
 // mesh_kernel_v1
 pub mod mesh_kernel_v1 {
     #[link(wasm_import_module = "mesh_kernel_v1")]
-    extern "C" {
+    unsafe extern "C" {
         // Adds to one of the sums of an own kernel. Outside a kernel, it ends the run. Since 1.
         pub fn add(cell: u32, value: u64);
         // Is like add, for one of the minima. Since 1.

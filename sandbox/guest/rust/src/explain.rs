@@ -6,7 +6,7 @@ use crate::notes::{FIELD_NOTES, HINTS};
 pub fn explain(message: String) -> String {
     let mut notes = Vec::new();
     for (_, fields) in FIELD_NOTES.iter().filter(|(kernel, _)| message.contains(kernel)) {
-        notes.extend(fields.split(',').filter(|note| note.split_once(' ').map_or(false, |(slot, _)| mentions(&message, slot))));
+        notes.extend(fields.split(',').filter(|note| note.split_once(' ').is_some_and(|(slot, _)| mentions(&message, slot))));
     }
     notes.extend(HINTS.iter().filter(|(phrase, _)| mentions(&message, phrase)).map(|&(_, note)| note));
     if notes.is_empty() {

@@ -65,9 +65,9 @@ macro_rules! __export_kernel {
         }
 
         const _: () = {
-            #[export_name = concat!("kernel:", stringify!($name))]
+            #[unsafe(export_name = concat!("kernel:", stringify!($name)))]
             unsafe extern "C" fn __kernel(item: u32, row: *mut $Row, $($raw)*) {
-                $name(item, &mut *row, $($call)*)
+                unsafe { $name(item, &mut *row, $($call)*) }
             }
         };
     };

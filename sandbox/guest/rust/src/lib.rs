@@ -1,7 +1,6 @@
 //! The Idlemesh guest API for Rust: job progress, logs and metrics, and device buffers and kernels.
 //!
-//! It works only on the target wasm32-wasip1, which older compilers call wasm32-wasi. A module has
-//! a single thread, and every call blocks it.
+//! It works only on the target wasm32-wasip1. A module has a single thread, and every call blocks it.
 
 mod abi;
 mod array;

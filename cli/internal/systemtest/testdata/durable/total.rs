@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 static TOTAL: AtomicUsize = AtomicUsize::new(0);
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn serve() {
     idlemesh::serve(|request| {
         let total = TOTAL.fetch_add(request.len(), Relaxed) + request.len();

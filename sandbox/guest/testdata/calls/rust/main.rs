@@ -1,6 +1,6 @@
 //! This durable service moves the first four bytes of a request to its end. The rest passes through the device.
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn serve() {
     idlemesh::serve_call(|call| {
         let mut head = [0; 4];
