@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # Tests create namespaces and mounts, and kill the parents of processes. Campaigns and Chromium use /dev/shm.
       options: --privileged --init --shm-size=4g
       volumes:

@@ -13,7 +13,7 @@ jobs:
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 120
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v7
         with:

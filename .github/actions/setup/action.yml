@@ -5,7 +5,15 @@ runs:
   steps:
     - uses: actions/setup-node@v7
       with:
-        node-version: 20
+        node-version: 26
+    - uses: actions/setup-python@v6
+      with:
+        python-version: |
+          3.14
+          3.15
+    - uses: dtolnay/rust-toolchain@master
+      with:
+        toolchain: '1.100'
     - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
