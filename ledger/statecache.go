@@ -77,20 +77,20 @@ func (s *stateCache) flush(each func(h *state)) (err error) {
 
 // Job implements account.State.
 func (s *stateCache) Job(r record.Ref) (account.Job, error) {
-	return valueOf[account.Job](s, key(stateJob, r[:]))
+	return s.valueOf[account.Job](key(stateJob, r[:]))
 }
 
 // Task implements account.State.
 func (s *stateCache) Task(t account.Task) (account.TaskState, error) {
-	return valueOf[account.TaskState](s, taskKey(t))
+	return s.valueOf[account.TaskState](taskKey(t))
 }
 
 // Lease implements account.State.
 func (s *stateCache) Lease(r record.Ref) (account.Lease, error) {
-	return valueOf[account.Lease](s, key(stateLease, r[:]))
+	return s.valueOf[account.Lease](key(stateLease, r[:]))
 }
 
-func valueOf[T any](s *stateCache, k []byte) (v T, err error) {
+func (s *stateCache) valueOf[T any](k []byte) (v T, err error) {
 	h, err := s.read(k)
 	if err != nil || h == nil || h.value == nil && h.stored == nil {
 		return v, err

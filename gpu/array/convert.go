@@ -139,26 +139,26 @@ func (a *Array) fitted(t DType, run runner) *Array {
 	switch {
 	case alwaysFits || !a.isReal() || a.Size() == 0:
 	case t == Int32:
-		requireFit[int32](a)
+		a.requireFit[int32]()
 	case t == Uint32:
-		requireFit[uint32](a)
+		a.requireFit[uint32]()
 	case t == Int64:
-		requireFit[int64](a)
+		a.requireFit[int64]()
 	case t == Uint64:
-		requireFit[uint64](a)
+		a.requireFit[uint64]()
 	}
 	return a.convert(t, run)
 }
 
 // requireFit aborts unless the integer type T holds every element of a, after truncation if they are floats. It reads
 // only the least and the greatest element, for which it waits for the device.
-func requireFit[T number](a *Array) {
+func (a *Array) requireFit[T number]() {
 	extremes := Stack(0, a.Min(), a.Max())
-	converted := readAs[T](extremes, 0, 2) // Overflow aborts for an integer source; a float saturates.
+	converted := extremes.readAs[T](0, 2) // Overflow aborts for an integer source; a float saturates.
 	if !a.dtype.isFloat() {
 		return
 	}
-	for i, x := range readAs[float64](extremes, 0, 2) {
+	for i, x := range extremes.readAs[float64](0, 2) {
 		if float64(converted[i]) != math.Trunc(x) {
 			abort.Errorf("the element %v does not fit in %T; convert it with AsType to get the nearest", x, converted[i])
 		}

@@ -242,9 +242,9 @@ func (a *Array) readBytes(start int, buffer []float32) []byte {
 	case Complex64:
 		return reinterpret[byte](a.readComplex(start, len(buffer)))
 	case Uint32:
-		return reinterpret[byte](readWide[uint32](a, start, len(buffer)))
+		return reinterpret[byte](a.readWide[uint32](start, len(buffer)))
 	case Int64, Uint64, Float64:
-		return reinterpret[byte](readWide[uint64](a, start, len(buffer)))
+		return reinterpret[byte](a.readWide[uint64](start, len(buffer)))
 	}
 	a.tensor().Read(start, buffer)
 	noticeInfinities(buffer)

@@ -31,7 +31,7 @@ func (a *Array) Item() (item float64, err error) {
 		if count(a.shape()) != 1 {
 			abort.Errorf("shape %v has %d elements, not one; use Float32s or Int32s", a.shape(), a.Size())
 		}
-		item = readAs[float64](a, 0, 1)[0]
+		item = a.readAs[float64](0, 1)[0]
 	})
 	return item, err
 }
@@ -39,7 +39,7 @@ func (a *Array) Item() (item float64, err error) {
 // Float32s returns the elements of a real array in row-major order, rounded to float32.
 func (a *Array) Float32s() (elements []float32, err error) {
 	if a.runner() != nil {
-		return readAll[float32](a)
+		return a.readAll[float32]()
 	}
 	err = catch(func() { elements = a.AsType(Float32).readPart(0, 0, a.Size()) })
 	return elements, err
@@ -49,7 +49,7 @@ func (a *Array) Float32s() (elements []float32, err error) {
 // integer does not fit in int32.
 func (a *Array) Int32s() (elements []int32, err error) {
 	if a.runner() != nil {
-		return readAll[int32](a)
+		return a.readAll[int32]()
 	}
 	err = catch(func() { elements = a.AsType(Int32).readIntegers(0, a.Size()) })
 	return elements, err
@@ -62,22 +62,22 @@ func (a *Array) Complex64s() (elements []complex64, err error) {
 }
 
 // Float64s returns the elements of a real array in row-major order, converted to float64.
-func (a *Array) Float64s() ([]float64, error) { return readAll[float64](a) }
+func (a *Array) Float64s() ([]float64, error) { return a.readAll[float64]() }
 
 // Int64s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
 // integer does not fit in int64.
-func (a *Array) Int64s() ([]int64, error) { return readAll[int64](a) }
+func (a *Array) Int64s() ([]int64, error) { return a.readAll[int64]() }
 
 // Uint32s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
 // integer does not fit in uint32.
-func (a *Array) Uint32s() ([]uint32, error) { return readAll[uint32](a) }
+func (a *Array) Uint32s() ([]uint32, error) { return a.readAll[uint32]() }
 
 // Uint64s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
 // integer is negative.
-func (a *Array) Uint64s() ([]uint64, error) { return readAll[uint64](a) }
+func (a *Array) Uint64s() ([]uint64, error) { return a.readAll[uint64]() }
 
-func readAll[T number](a *Array) (elements []T, err error) {
-	err = catch(func() { elements = readAs[T](a, 0, count(a.shape())) })
+func (a *Array) readAll[T number]() (elements []T, err error) {
+	err = catch(func() { elements = a.readAs[T](0, count(a.shape())) })
 	return elements, err
 }
 
@@ -166,11 +166,11 @@ func (a *Array) element(i int) any {
 	case Complex64:
 		return a.readComplex(i, 1)[0]
 	case Uint32, Uint64:
-		return readAs[uint64](a, i, 1)[0]
+		return a.readAs[uint64](i, 1)[0]
 	case Int64:
-		return readAs[int64](a, i, 1)[0]
+		return a.readAs[int64](i, 1)[0]
 	case Float64:
-		return readAs[float64](a, i, 1)[0]
+		return a.readAs[float64](i, 1)[0]
 	}
 	return a.readPart(0, i, 1)[0]
 }

@@ -12,26 +12,26 @@ import (
 type number interface{ ExactElement | int32 | float32 }
 
 // readWide returns n elements of a wide array from start on. The array's elements must have the size of T.
-func readWide[T ExactElement](a *Array, start, n int) []T {
+func (a *Array) readWide[T ExactElement](start, n int) []T {
 	elements := make([]T, n)
 	a.wide.words.Read(start*a.dtype.wideSize()/wordSize, reinterpret[byte](elements))
 	return elements
 }
 
 // readAs returns n elements of a real array from start on.
-func readAs[T number](a *Array, start, n int) []T {
+func (a *Array) readAs[T number](start, n int) []T {
 	a.requireReal()
 	switch a.dtype {
 	case Float32:
 		return convertAll[T](a.readPart(0, start, n))
 	case Uint32:
-		return convertAll[T](readWide[uint32](a, start, n))
+		return convertAll[T](a.readWide[uint32](start, n))
 	case Int64:
-		return convertAll[T](readWide[int64](a, start, n))
+		return convertAll[T](a.readWide[int64](start, n))
 	case Uint64:
-		return convertAll[T](readWide[uint64](a, start, n))
+		return convertAll[T](a.readWide[uint64](start, n))
 	case Float64:
-		return convertAll[T](readWide[float64](a, start, n))
+		return convertAll[T](a.readWide[float64](start, n))
 	}
 	return convertAll[T](a.readIntegers(start, n))
 }

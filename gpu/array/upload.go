@@ -91,15 +91,15 @@ func (c *converter) convert(slice any) (DType, []byte) {
 		}
 		return Bool, lazy.Bytes(c.floats)
 	case []uint8:
-		return Int32, narrow(c, elements)
+		return Int32, c.narrow(elements)
 	case []int32:
-		return Int32, narrow(c, elements)
+		return Int32, c.narrow(elements)
 	case []int64:
-		return Int32, narrow(c, elements)
+		return Int32, c.narrow(elements)
 	case []uint64:
-		return Int32, narrow(c, elements)
+		return Int32, c.narrow(elements)
 	case []int:
-		return Int32, narrow(c, elements)
+		return Int32, c.narrow(elements)
 	}
 	panic(fmt.Sprintf("array: no conversion from %T", slice))
 }
@@ -117,7 +117,7 @@ func roundAll(dst []float32, elements []float64) {
 
 // narrow converts integers to int32, and returns their bytes, which are valid until the converter's next use. It
 // extends c.bounds to cover them, and aborts if one does not fit.
-func narrow[T uint8 | int32 | int64 | uint64 | int](c *converter, elements []T) []byte {
+func (c *converter) narrow[T uint8 | int32 | int64 | uint64 | int](elements []T) []byte {
 	words, bounds := slices.Grow(c.integers[:0], len(elements))[:len(elements)], c.bounds
 	for i, x := range elements {
 		word := int32(x)

@@ -322,17 +322,17 @@ func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCl
 			m.layer.serve(ctx, c)
 		}
 	case streamState:
-		serveRPC(c, func(emptyRequest) peerState { return m.state() })
+		c.serveRPC(func(emptyRequest) peerState { return m.state() })
 	case streamSign:
-		serveRPC(c, func(q signRequest) signReply { return m.sign(ctx, q) })
+		c.serveRPC(func(q signRequest) signReply { return m.sign(ctx, q) })
 	case streamJoin:
-		serveRPC(c, func(q joinRequest) joinReply { return m.admit(ctx, from, q) })
+		c.serveRPC(func(q joinRequest) joinReply { return m.admit(ctx, from, q) })
 	case streamRead:
-		serveRPC(c, func(emptyRequest) readReply { return m.handleRead(ctx) })
+		c.serveRPC(func(emptyRequest) readReply { return m.handleRead(ctx) })
 	}
 }
 
-func serveRPC[Q, R any](c *conn, f func(Q) R) {
+func (c *conn) serveRPC[Q, R any](f func(Q) R) {
 	var q Q
 	if frames.Read(c, &q) == nil {
 		_ = frames.Write(c, nil, f(q)) // The caller may have disconnected, so ignore the error.

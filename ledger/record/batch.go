@@ -182,18 +182,18 @@ type verifyQueue struct {
 
 // enqueue queues a record's signature for batch verification. It returns a Signed that combines this signature with
 // the given decoded value. The result must not leave this package until the queue has been verified.
-func enqueue[T, U Record](q *verifyQueue, l *unverifiedRecord[T], value U) Signed[U] {
+func (q *verifyQueue) enqueue[T, U Record](l *unverifiedRecord[T], value U) Signed[U] {
 	l.recordIndex = q.recordIndex
 	q.sigs = append(q.sigs, l.signature)
 	return signed(l, value)
 }
 
 // enqueueOptional is like enqueue for an optional field. It returns nil if l is nil.
-func enqueueOptional[T Record](q *verifyQueue, l *unverifiedRecord[T]) *Signed[T] {
+func (q *verifyQueue) enqueueOptional[T Record](l *unverifiedRecord[T]) *Signed[T] {
 	if l == nil {
 		return nil
 	}
-	return new(enqueue(q, l, l.value))
+	return new(q.enqueue(l, l.value))
 }
 
 // enqueueEntry queues the signatures of an entry and of all records nested in it. It returns the complete entry,
@@ -202,44 +202,44 @@ func enqueueEntry(q *verifyQueue, l *unverifiedRecord[unverifiedEntry]) Signed[E
 	v, e := &l.value, &l.value.Entry
 	for i := range v.Approvals {
 		a := &v.Approvals[i]
-		e.Approvals = append(e.Approvals, enqueue(q, a, a.value))
+		e.Approvals = append(e.Approvals, q.enqueue(a, a.value))
 	}
-	e.Job = enqueueOptional(q, v.Job)
-	e.Cancel = enqueueOptional(q, v.Cancel)
-	e.Voucher = enqueueOptional(q, v.Voucher)
-	e.Attest = enqueueOptional(q, v.Attest)
-	e.Join = enqueueOptional(q, v.Join)
+	e.Job = q.enqueueOptional(v.Job)
+	e.Cancel = q.enqueueOptional(v.Cancel)
+	e.Voucher = q.enqueueOptional(v.Voucher)
+	e.Attest = q.enqueueOptional(v.Attest)
+	e.Join = q.enqueueOptional(v.Join)
 	if v.Lease != nil {
 		x := &v.Lease.value
-		x.Lease.Bid = enqueue(q, &x.Bid, x.Bid.value)
-		e.Lease = new(enqueue(q, v.Lease, x.Lease))
+		x.Lease.Bid = q.enqueue(&x.Bid, x.Bid.value)
+		e.Lease = new(q.enqueue(v.Lease, x.Lease))
 	}
 	if x := v.Settle; x != nil {
 		e.Settle = &x.Settle
-		e.Settle.Receipt = enqueue(q, &x.Receipt, x.Receipt.value)
-		e.Settle.Voucher = enqueue(q, &x.Voucher, x.Voucher.value)
+		e.Settle.Receipt = q.enqueue(&x.Receipt, x.Receipt.value)
+		e.Settle.Voucher = q.enqueue(&x.Voucher, x.Voucher.value)
 	}
 	if x := v.Rotate; x != nil {
 		e.Rotate = &x.Rotate
-		e.Rotate.Next = enqueue(q, &x.Next, x.Next.value)
+		e.Rotate.Next = q.enqueue(&x.Next, x.Next.value)
 	}
 	if x := v.Revoke; x != nil {
 		e.Revoke = &x.Revoke
-		e.Revoke.Next = enqueueOptional(q, x.Next)
+		e.Revoke.Next = q.enqueueOptional(x.Next)
 	}
 	if x := v.Own; x != nil {
 		e.Own = &x.Own
-		e.Own.Node = enqueueOptional(q, x.Node)
+		e.Own.Node = q.enqueueOptional(x.Node)
 	}
 	if x := v.Booking; x != nil {
 		e.Booking = &x.Booking
-		e.Booking.Node = enqueue(q, &x.Node, x.Node.value)
-		e.Booking.Tenant = enqueue(q, &x.Tenant, x.Tenant.value)
+		e.Booking.Node = q.enqueue(&x.Node, x.Node.value)
+		e.Booking.Tenant = q.enqueue(&x.Tenant, x.Tenant.value)
 	}
 	if x := v.Check; x != nil {
 		e.Check = &x.Check
-		e.Check.Call = enqueueOptional(q, x.Call)
-		e.Check.Order = enqueueOptional(q, x.Order)
+		e.Check.Call = q.enqueueOptional(x.Call)
+		e.Check.Order = q.enqueueOptional(x.Order)
 	}
-	return enqueue(q, l, *e)
+	return q.enqueue(l, *e)
 }

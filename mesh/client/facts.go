@@ -11,7 +11,7 @@ import (
 
 // factsOf reads one kind of fact for each of some keys. Keepers that are too old to be asked have none of the facts
 // that this file reads.
-func factsOf[T any, K ~[32]byte](ctx context.Context, c *Client, q wire.FactsRequest, keys ...K) (all []T, _ error) {
+func (c *Client) factsOf[T any, K ~[32]byte](ctx context.Context, q wire.FactsRequest, keys ...K) (all []T, _ error) {
 	for page := range slices.Chunk(keys, wire.MaxFacts) {
 		q.Of = make([]record.Ref, len(page))
 		for i, k := range page {
@@ -28,8 +28,8 @@ func factsOf[T any, K ~[32]byte](ctx context.Context, c *Client, q wire.FactsReq
 	return all, nil
 }
 
-func factOf[T any, K ~[32]byte](ctx context.Context, c *Client, q wire.FactsRequest, key K) (value T, _ error) {
-	values, err := factsOf[T](ctx, c, q, key)
+func (c *Client) factOf[T any, K ~[32]byte](ctx context.Context, q wire.FactsRequest, key K) (value T, _ error) {
+	values, err := c.factsOf[T](ctx, q, key)
 	if err != nil {
 		return value, err
 	}
@@ -38,7 +38,7 @@ func factOf[T any, K ~[32]byte](ctx context.Context, c *Client, q wire.FactsRequ
 
 // Names returns the names of those keys and accounts that have one. A name is its owner's own choice and is not unique.
 func (c *Client) Names(ctx context.Context, ids ...record.NodeID) (map[record.NodeID]string, error) {
-	list, err := factsOf[string](ctx, c, wire.FactsRequest{Kind: account.FactName, Accounts: true}, ids...)
+	list, err := c.factsOf[string](ctx, wire.FactsRequest{Kind: account.FactName, Accounts: true}, ids...)
 	names := map[record.NodeID]string{}
 	for i, name := range list {
 		if name != "" && (record.Naming{Name: name}).Validate() == nil { // The keeper is not trusted.
@@ -55,7 +55,7 @@ func (c *Client) Accounts(ctx context.Context, ids ...record.NodeID) (map[record
 
 // Owner returns the account that receives a node's earnings, or zero if the node has no owner.
 func (c *Client) Owner(ctx context.Context, node record.NodeID) (record.NodeID, error) {
-	return factOf[record.NodeID](ctx, c, wire.FactsRequest{Kind: account.FactOwner, Accounts: true}, node)
+	return c.factOf[record.NodeID](ctx, wire.FactsRequest{Kind: account.FactOwner, Accounts: true}, node)
 }
 
 // ActiveAccount returns the account for which a key may sign now. It fails with Denied for a replaced or revoked key.
@@ -64,7 +64,7 @@ func (c *Client) ActiveAccount(ctx context.Context, key record.NodeID) (record.N
 	if err != nil || b.Account == key {
 		return key, err
 	}
-	h, err := factOf[account.Holder](ctx, c, wire.FactsRequest{Kind: account.FactHolder}, b.Account)
+	h, err := c.factOf[account.Holder](ctx, wire.FactsRequest{Kind: account.FactHolder}, b.Account)
 	if err == nil && h.At(record.At(c.now())) != key {
 		err = wire.Refuse(wire.Denied, "key "+key.Short()+" was replaced or revoked")
 	}
@@ -82,12 +82,12 @@ func (c *Client) CheckAdmitted(ctx context.Context, key record.NodeID) error {
 
 // Debt returns what an account owes because a payment for its credits was reversed.
 func (c *Client) Debt(ctx context.Context, of record.NodeID) (record.Amount, error) {
-	return factOf[record.Amount](ctx, c, wire.FactsRequest{Kind: account.FactDebt, Accounts: true}, of)
+	return c.factOf[record.Amount](ctx, wire.FactsRequest{Kind: account.FactDebt, Accounts: true}, of)
 }
 
 // ExchangeTerms returns the price of credits. The price is zero if the operator has set none.
 func (c *Client) ExchangeTerms(ctx context.Context) (record.ExchangeTerms, error) {
-	return factOf[record.ExchangeTerms](ctx, c, wire.FactsRequest{Kind: account.FactExchange}, record.Ref{})
+	return c.factOf[record.ExchangeTerms](ctx, wire.FactsRequest{Kind: account.FactExchange}, record.Ref{})
 }
 
 // A Withdrawal is a request to pay out credits, with its current state.
@@ -110,7 +110,7 @@ func (c *Client) Withdrawals(ctx context.Context, from uint64) (all []Withdrawal
 		all = append(all, Withdrawal{ID: ids[len(ids)-1], Index: e.Index, Time: e.Time,
 			External: e.Value.Withdraw.External})
 	}
-	states, err := factsOf[account.Withdrawal](ctx, c, wire.FactsRequest{Kind: account.FactWithdrawal}, ids...)
+	states, err := c.factsOf[account.Withdrawal](ctx, wire.FactsRequest{Kind: account.FactWithdrawal}, ids...)
 	for i, s := range states {
 		all[i].Withdrawal = s
 		if s.Amount == 0 {
@@ -131,6 +131,6 @@ func (c *Client) Parties(ctx context.Context, prefix string) ([]record.NodeID, e
 
 // InvitedCredits returns the part of an account's free balance that comes from invitations.
 func (c *Client) InvitedCredits(ctx context.Context, of record.NodeID) (account.Invited, error) {
-	return factOf[account.Invited](ctx, c, wire.FactsRequest{Kind: account.FactInvitedCredits},
+	return c.factOf[account.Invited](ctx, wire.FactsRequest{Kind: account.FactInvitedCredits},
 		account.ID{Kind: account.Tenant, Owner: of}.FactKey())
 }

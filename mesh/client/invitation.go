@@ -126,5 +126,5 @@ func (c *Client) Invitations(ctx context.Context) ([]account.Invitation, error) 
 		}
 		ids = append(ids, e.Value.Invitation.Key.ID())
 	}
-	return factsOf[account.Invitation](ctx, c, wire.FactsRequest{Kind: account.FactInvitation}, ids...)
+	return c.factsOf[account.Invitation](ctx, wire.FactsRequest{Kind: account.FactInvitation}, ids...)
 }

@@ -251,18 +251,18 @@ func (h *headerReader) array(depth int) any {
 	n := h.count(maxArrayLen, max(valueSizes[kind], 1))
 	switch kind {
 	case stringKind:
-		return readArray(h, n, h.string)
+		return h.readArray(n, h.string)
 	case arrayKind:
-		return readArray(h, n, func() any { return h.array(depth + 1) })
+		return h.readArray(n, func() any { return h.array(depth + 1) })
 	case boolKind:
-		return readArray(h, n, func() bool { return h.uint(1) != 0 })
+		return h.readArray(n, func() bool { return h.uint(1) != 0 })
 	case float32Kind, float64Kind:
-		return readArray(h, n, func() float64 { return h.float(kind) })
+		return h.readArray(n, func() float64 { return h.float(kind) })
 	}
-	return readArray(h, n, func() int64 { return h.integer(kind) })
+	return h.readArray(n, func() int64 { return h.integer(kind) })
 }
 
-func readArray[T any](h *headerReader, n uint64, next func() T) []T {
+func (h *headerReader) readArray[T any](n uint64, next func() T) []T {
 	all := slices.Grow([]T(nil), int(n))
 	for ; n > 0 && h.err == nil; n-- {
 		all = append(all, next())

@@ -65,7 +65,7 @@ func (m *machine) decodeValue(d *jsontext.Decoder) any {
 func (o *object) has(name string) bool { _, ok := o.values[name]; return ok }
 
 // keyword returns the value of a keyword, which must have the type T if it is present and not null.
-func keyword[T any](o *object, name string) (v T, present bool) {
+func (o *object) keyword[T any](name string) (v T, present bool) {
 	if o.values[name] == nil {
 		return v, false
 	}
@@ -78,7 +78,7 @@ func keyword[T any](o *object, name string) (v T, present bool) {
 
 // members returns the object that is the value of a keyword, or an empty one.
 func (o *object) members(name string) *object {
-	if v, ok := keyword[*object](o, name); ok {
+	if v, ok := o.keyword[*object](name); ok {
 		return v
 	}
 	return new(object)
@@ -86,7 +86,7 @@ func (o *object) members(name string) *object {
 
 // count returns the value of a keyword that bounds a length.
 func (o *object) count(name string, fallback int) int {
-	n, ok := keyword[json.Number](o, name)
+	n, ok := o.keyword[json.Number](name)
 	if !ok {
 		return fallback
 	}

@@ -10,13 +10,13 @@ import (
 func (m *machine) normalise(d *document, o *object) []*shape {
 	shapes := m.ownShapes(o)
 	restrict := func(by []*shape) { shapes = m.intersect(shapes, by) }
-	if ref, ok := keyword[string](o, "$ref"); ok {
+	if ref, ok := o.keyword[string]("$ref"); ok {
 		restrict(m.shapes(m.reference(d, o, ref)))
 	}
 	if o.has("const") {
 		restrict(m.constants(o.values["const"]))
 	}
-	if values, ok := keyword[[]any](o, "enum"); ok {
+	if values, ok := o.keyword[[]any]("enum"); ok {
 		restrict(m.constants(values...))
 	}
 	for _, part := range m.subschemas(o, "allOf") {
@@ -56,7 +56,7 @@ func (m *machine) normalise(d *document, o *object) []*shape {
 }
 
 func (m *machine) subschemas(o *object, name string) (nodes []*node) {
-	list, _ := keyword[[]any](o, name)
+	list, _ := o.keyword[[]any](name)
 	for _, schema := range list {
 		nodes = append(nodes, m.nodeOf(schema))
 	}
@@ -78,7 +78,7 @@ func (m *machine) ownShapes(o *object) (shapes []*shape) {
 	names := []string{"null", "boolean", "number", "string", "array", "object"}
 	if name, ok := o.values["type"].(string); ok {
 		names = []string{name}
-	} else if list, ok := keyword[[]any](o, "type"); ok {
+	} else if list, ok := o.keyword[[]any]("type"); ok {
 		names = textsOf(list, "type")
 	} else if !slices.ContainsFunc(o.names, constrainsOneType) {
 		return m.shapes(m.always)
@@ -123,10 +123,10 @@ func numbersOf(o *object, integer bool) (n numbers) {
 		n.step = pow10(fractionDigits)
 	}
 	// In draft 4, exclusiveMinimum and exclusiveMaximum are booleans that modify the other two keywords.
-	if v, ok := keyword[json.Number](o, "minimum"); ok {
+	if v, ok := o.keyword[json.Number]("minimum"); ok {
 		n.lo = bound(v, 1, o.values["exclusiveMinimum"] == true)
 	}
-	if v, ok := keyword[json.Number](o, "maximum"); ok {
+	if v, ok := o.keyword[json.Number]("maximum"); ok {
 		n.hi = bound(v, -1, o.values["exclusiveMaximum"] == true)
 	}
 	if v, ok := o.values["exclusiveMinimum"].(json.Number); ok {
@@ -135,7 +135,7 @@ func numbersOf(o *object, integer bool) (n numbers) {
 	if v, ok := o.values["exclusiveMaximum"].(json.Number); ok {
 		n.hi = smaller(n.hi, bound(v, -1, true))
 	}
-	if v, ok := keyword[json.Number](o, "multipleOf"); ok {
+	if v, ok := o.keyword[json.Number]("multipleOf"); ok {
 		if scaled(v).Sign() <= 0 {
 			fail("multipleOf must be positive")
 		}
@@ -156,17 +156,17 @@ func (m *machine) supportedPattern(name, source string) (*term, bool) {
 
 func (m *machine) constrainString(s *shape, o *object) {
 	s.min, s.max = o.count("minLength", 0), o.count("maxLength", unbounded)
-	source, hasPattern := keyword[string](o, "pattern")
+	source, hasPattern := o.keyword[string]("pattern")
 	if hasPattern {
 		s.text, _ = m.supportedPattern("pattern", source)
 	}
-	parts, _ := keyword[[]any](o, "allOf")
+	parts, _ := o.keyword[[]any]("allOf")
 	hasPattern = hasPattern || slices.ContainsFunc(parts, func(part any) bool {
 		o, ok := part.(*object)
 		return ok && o.has("pattern")
 	})
 	// zod spells out each format as a pattern. It names formats of its own, and its "time" has no offset.
-	switch format, hasFormat := keyword[string](o, "format"); {
+	switch format, hasFormat := o.keyword[string]("format"); {
 	case formats[format] != "":
 		t, _ := m.supportedPattern("format", "^(?:"+formats[format]+")$")
 		if both := m.allOf(s.text, t); !hasPattern || m.hasLength(both, s.min, s.max) {
@@ -179,7 +179,7 @@ func (m *machine) constrainString(s *shape, o *object) {
 
 func (m *machine) constrainArray(s *shape, o *object) {
 	s.min, s.max = o.count("minItems", 0), o.count("maxItems", unbounded)
-	s.unique, _ = keyword[bool](o, "uniqueItems")
+	s.unique, _ = o.keyword[bool]("uniqueItems")
 	prefix, rest := "prefixItems", "items"
 	if _, isTuple := o.values["items"].([]any); isTuple { // This is the spelling before draft 2020-12.
 		prefix, rest = "items", "additionalItems"
@@ -203,7 +203,7 @@ func (m *machine) constrainObject(s *shape, o *object) {
 			rule.patterns = append(rule.patterns, patternRule{t, m.nodeOf(patterns.values[source])})
 		}
 	}
-	required, _ := keyword[[]any](o, "required")
+	required, _ := o.keyword[[]any]("required")
 	s.required = merged(textsOf(required, "required"))
 	s.names, s.rules = merged(properties.names, s.required), []*memberRule{rule}
 	s.keys = m.subschema(o, "propertyNames")

@@ -41,7 +41,7 @@ type Table struct {
 
 // Floats fills dst with the cells from the given one on, in row-major order. A missing value is NaN.
 func (t *Table) Floats(start int, dst []float64) {
-	readCells(t, start, dst, func(cell string) float64 {
+	t.readCells(start, dst, func(cell string) float64 {
 		_, value := parseCell(cell)
 		return value
 	})
@@ -50,7 +50,7 @@ func (t *Table) Floats(start int, dst []float64) {
 // Integers fills dst with the cells of a table of integers from the given one on, in row-major order. It aborts if a
 // cell does not fit in int64.
 func (t *Table) Integers(start int, dst []int64) {
-	readCells(t, start, dst, func(cell string) int64 {
+	t.readCells(start, dst, func(cell string) int64 {
 		value, err := strconv.ParseInt(cell, 10, 64)
 		if err != nil {
 			abort.Errorf("line %d: %.40s does not fit in int64; add a decimal point if it may be rounded", t.records.line, cell)
@@ -61,7 +61,7 @@ func (t *Table) Integers(start int, dst []int64) {
 
 // readCells fills dst with the cells from the position start on. If the reader is already past that position, it starts
 // again from the top of the file.
-func readCells[T int64 | float64](t *Table, start int, dst []T, parse func(cell string) T) {
+func (t *Table) readCells[T int64 | float64](start int, dst []T, parse func(cell string) T) {
 	width := t.end - t.start
 	if t.records == nil || start < t.rowEnd-width {
 		t.rewind()

@@ -55,8 +55,8 @@ func (s *Spec) readLocalHead(md *metadata) int {
 	if head == 0 || head%2 != 0 || head > s.Head {
 		md.refuse("attention.key_length_swa", "is %d, want an even number up to %d", head, s.Head)
 	}
-	expect(md, "attention.value_length_swa", int64(head))
-	expect(md, "rope.dimension_count_swa", int64(head))
+	md.expect("attention.value_length_swa", int64(head))
+	md.expect("rope.dimension_count_swa", int64(head))
 	s.LocalRoPE.rotated = head
 	return head
 }

@@ -54,7 +54,7 @@ func (s *Spec) readLinearAttention(md *metadata) {
 		ValueHeads: md.int("ssm.time_step_rank", 0), Taps: md.int("ssm.conv_kernel", 0),
 	}
 	s.Delta = z
-	s.RoPESections = take(md, "rope.dimension_sections", []int64(nil))
+	s.RoPESections = md.take("rope.dimension_sections", []int64(nil))
 	switch {
 	case z.Head == 0 || z.Head%16 != 0 || z.Head > kernel.MaxDeltaHead:
 		md.refuse("ssm.state_size", "is %d, want a multiple of 16 up to %d", z.Head, kernel.MaxDeltaHead)
@@ -63,7 +63,7 @@ func (s *Spec) readLinearAttention(md *metadata) {
 	case z.Taps < 2 || z.Taps > kernel.MaxConvTaps:
 		md.refuse("ssm.conv_kernel", "is %d, want 2 to %d", z.Taps, kernel.MaxConvTaps)
 	}
-	expect(md, "ssm.inner_size", int64(z.ValueDim()))
+	md.expect("ssm.inner_size", int64(z.ValueDim()))
 }
 
 func (ld loader) deltaNet(l *Layer, prefix string) {

@@ -35,7 +35,7 @@ func (md *metadata) refuse(key, format string, args ...any) {
 	}
 }
 
-func take[T any](md *metadata, key string, fallback T) T {
+func (md *metadata) take[T any](key string, fallback T) T {
 	v, present := md.unread[key]
 	delete(md.unread, key)
 	if v, ok := v.(T); ok {
@@ -48,14 +48,14 @@ func take[T any](md *metadata, key string, fallback T) T {
 }
 
 // expect refuses a key that is present with another value.
-func expect[T comparable](md *metadata, key string, want T) {
-	if got := take(md, key, want); got != want {
+func (md *metadata) expect[T comparable](key string, want T) {
+	if got := md.take(key, want); got != want {
 		md.refuse(key, "is %v, but only %v is supported", got, want)
 	}
 }
 
 func (md *metadata) int(key string, fallback int) int {
-	n := take(md, key, int64(fallback))
+	n := md.take(key, int64(fallback))
 	if n < 0 {
 		md.refuse(key, "is negative")
 	}
@@ -66,7 +66,7 @@ func (md *metadata) float(key string, fallback float64) float64 {
 	if n, ok := md.unread[key].(int64); ok {
 		md.unread[key] = float64(n)
 	}
-	v := take(md, key, fallback)
+	v := md.take(key, fallback)
 	if !(v >= 0 && v <= math.MaxFloat32) {
 		md.refuse(key, "is %v, want a finite number that is not negative", v)
 	}
@@ -77,9 +77,9 @@ func (md *metadata) float(key string, fallback float64) float64 {
 func (md *metadata) pattern(key string, layers int) (flags []bool) {
 	switch md.unread[key].(type) {
 	case []bool:
-		flags = take(md, key, flags)
+		flags = md.take(key, flags)
 	case []int64:
-		for _, n := range take(md, key, []int64{}) {
+		for _, n := range md.take(key, []int64{}) {
 			flags = append(flags, n != 0)
 		}
 	default:

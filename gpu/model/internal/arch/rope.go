@@ -47,14 +47,14 @@ func (s *Spec) readRoPE(md *metadata) {
 	if r.rotated == 0 || r.rotated%2 != 0 || r.rotated > s.Head {
 		md.refuse("rope.dimension_count", "gives the invalid RoPE dimension %d for heads of size %d", r.rotated, s.Head)
 	}
-	switch kind := take(md, "rope.scaling.type", ""); kind {
+	switch kind := md.take("rope.scaling.type", ""); kind {
 	case "", "linear", "longrope":
 	case "none":
 		r.scale = 1
 	case "yarn":
 		r.yarn, r.attnFactor = true, r.attnFactor*YaRNFactor(r.scale)
-		r.truncate = take(md, "rope.scaling.yarn_truncate", true)
-		expect(md, "rope.scaling.yarn_ext_factor", 1.0)
+		r.truncate = md.take("rope.scaling.yarn_truncate", true)
+		md.expect("rope.scaling.yarn_ext_factor", 1.0)
 		// Converters fill this key from either of two settings, of which one replaces the factor and one multiplies it.
 		const key = "rope.scaling.yarn_attn_factor"
 		if f := md.float(key, r.attnFactor); math.Abs(f-r.attnFactor) > 1e-6 {

@@ -152,10 +152,10 @@ func (s *Spec) readScales(md *metadata) {
 }
 
 func (s *Spec) readAttention(md *metadata) {
-	expect(md, "attention.causal", true)
-	expect(md, "attention.value_length", int64(s.Head))
+	md.expect("attention.causal", true)
+	md.expect("attention.value_length", int64(s.Head))
 	window, slides := md.int("attention.sliding_window", 0), md.pattern("attention.sliding_window_pattern", s.Layers)
-	hasRoPE := s.RoPESwitch == "" || take(md, s.RoPESwitch, true)
+	hasRoPE := s.RoPESwitch == "" || md.take(s.RoPESwitch, true)
 	for i, rotates := range md.pattern("attention.rope_pattern", s.Layers) {
 		a := Attention{Local: window > 0 && slides[i], NoPE: !hasRoPE || !rotates}
 		if a.Local && window < s.Context {
@@ -171,8 +171,8 @@ func (f *Family) HasDenseBesideExperts() bool { return f.ParallelExperts || f.Sh
 
 func (s *Spec) readExperts(md *metadata) {
 	const softmax = int64(1)
-	expect(md, "expert_gating_func", softmax)
-	expect(md, "expert_weights_norm", true)
+	md.expect("expert_gating_func", softmax)
+	md.expect("expert_weights_norm", true)
 	if scale := md.float("expert_weights_scale", 0); cmp.Or(scale, 1) != 1 {
 		md.refuse("expert_weights_scale", "is %v, but only 1 is supported", scale)
 	}

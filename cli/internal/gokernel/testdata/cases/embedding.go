@@ -34,7 +34,9 @@ func GenericMethods(a, b uint64) [6]uint64 {
 	c.widen[int16](int16(a), b)
 	low := boxed[uint64]{a}.apply(func(x uint64) int8 { return int8(x) }).apply(doubled)
 	s := stages{[1]func(uint64) uint64{doubled}}
-	return [6]uint64{uint64(e.area[int8]()), e.area[uint64](), areaAs[int16](&c), c.width, uint64(low.value), s.steps[0](b)}
+	return [6]uint64{
+		uint64(e.area[int8]()), e.area[uint64](), areaAs[int16](&c), c.width, uint64(low.value), s.steps[0](b),
+	}
 }
 
 var stock = []crate{{width: 3, depth: 5, label: 7}, {height: 11, weights: [40]uint16{39: 13}}}
