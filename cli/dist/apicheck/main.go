@@ -1,4 +1,4 @@
-// Apicheck verifies that the exported Go API of an earlier checkout still works in the current one.
+// Apicheck verifies that the supported Go packages of an earlier checkout still work in the current one.
 //
 //	go run -C cli/dist/apicheck . OLD_DIR NEW_DIR
 //
@@ -65,10 +65,16 @@ func run(oldDir, newDir string) error {
 var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|mesh/policy\.Template|` +
 	`gpu/kernel\.LatestVersion|gpu/model/train/finetune\.Signature): value changed `)
 
-// load type-checks the importable packages of the module in dir.
+// supported lists the packages that docs/sdk.md promises.
+var supported = []string{
+	"./mesh/client", "./mesh/identity", "./mesh/wire", "./mesh/meshtest", "./ledger/record", "./ledger/tree",
+	"./gpu/profile", "./gpu/array/...", "./gpu/kernel/...", "./gpu/model/...", "./sandbox/guest",
+}
+
+// load type-checks the supported packages of the module in dir.
 func load(dir string) (*apidiff.Module, error) {
 	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule
-	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, "./...")
+	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, supported...)
 	if err != nil {
 		return nil, err
 	}
