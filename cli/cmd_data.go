@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -41,6 +40,8 @@ func (t commands) dataCommand() *cli.Command {
 		return append([]cli.Flag{
 			&cli.StringFlag{Name: "region", Usage: "Stage the data in `REGION`"},
 			&cli.BoolFlag{Name: "public", Usage: "Store the data unencrypted, once for all tenants"},
+			&cli.BoolFlag{Name: "hidden", Usage: "Also upload the files whose names start with a dot"},
+			&cli.StringFlag{Name: "links", Usage: "`ACTION` for a symbolic link that leaves the directory: follow or skip"},
 			&cli.StringFlag{Name: "retention", Usage: "`TIME` for which the gateways keep the data (default: 168h)"},
 		}, more...)
 	}
@@ -71,8 +72,9 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 	settings := []jobspec.Setting{
 		{Option: "input", Text: "data=" + path, Where: where},
 		{Option: "public", Text: strconv.FormatBool(c.Bool("public")), Where: where},
+		{Option: "hidden", Text: strconv.FormatBool(c.Bool("hidden")), Where: where},
 	}
-	for _, name := range []string{"region", "retention", "max-price"} {
+	for _, name := range []string{"links", "region", "retention", "max-price"} {
 		if c.IsSet(name) {
 			settings = append(settings,
 				jobspec.Setting{Option: name, Text: c.String(name), Where: where + ": --" + name})
@@ -94,6 +96,9 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 		return client.Request{}, err
 	}
 	r := o.Request
+	if err := jobspec.CheckDirectories(t.Terminal, r.Inputs); err != nil {
+		return r, err
+	}
 	size, err := inputSize(path, r.Inputs[0])
 	// A custom section with a random name makes the module unique, so that `data rm` can delete it.
 	r.Module = []byte(emptyModule + "\x00\x11\x10" + rand.Text()[:16])
@@ -101,27 +106,21 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 	r.Labels = map[string]string{
 		stagedLabel: "true", sizeLabel: fmt.Sprint(size), publicLabel: strconv.FormatBool(c.Bool("public")),
 	}
-	jobspec.Links(t.Terminal, r.Inputs)
 	return r, err
 }
 
 func inputSize(path string, in client.Input) (size int64, err error) {
-	add := func(info fs.FileInfo, err error) error {
-		if err == nil && info.Mode().IsRegular() {
-			size += info.Size()
-		}
-		return err
-	}
 	if in.Dir == nil {
-		err = add(os.Stat(path))
-		return size, err
-	}
-	err = fs.WalkDir(in.Dir, ".", func(_ string, d fs.DirEntry, err error) error {
+		info, err := os.Stat(path)
 		if err != nil {
-			return err
+			return 0, err
 		}
-		return add(d.Info())
-	})
+		return info.Size(), nil
+	}
+	listing, err := in.List()
+	for _, f := range listing.Files {
+		size += f.Info.Size()
+	}
 	return size, err
 }
 

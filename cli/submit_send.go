@@ -8,7 +8,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx/message"
@@ -37,7 +36,6 @@ func (t commands) send(ctx context.Context, cl *client.Client, scr *term.Screen,
 		}
 	}
 	s.Preflight = len(s.Inputs) > 0 // A module alone is not worth another round trip.
-	jobspec.Links(t.Terminal, s.Inputs)
 	a, err := localnode.SubmitWaiting(ctx, cl, s.Request, func(reason error, wait time.Duration) {
 		scr.Close()
 		t.State("waiting", fmt.Sprintf("%s · trying again in %v",

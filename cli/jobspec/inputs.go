@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"strings"
 
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/humanize"
 )
 
 // maxPiped limits an input from stdin, which is held in memory.
@@ -60,27 +58,44 @@ func setInput(d *Options, s Setting) error {
 	return nil
 }
 
-// Links prints a warning about symlinks in input directories. Symlinks are not uploaded, because one in a cloned
-// repository could point to any of the tenant's private files.
-func Links(t term.Terminal, inputs []client.Input) {
+func setLinks(d *Options, s Setting) error {
+	links, ok := map[string]client.Links{"follow": client.FollowLinks, "skip": client.SkipLinks}[s.Text]
+	if !ok {
+		return fmt.Errorf("%q: expected follow or skip", s.Text)
+	}
+	d.links = links
+	return nil
+}
+
+// CheckDirectories refuses an input directory that cannot be uploaded, and names what the others leave out.
+func CheckDirectories(t term.Terminal, inputs []client.Input) error {
 	for _, in := range inputs {
 		if in.Dir == nil {
 			continue
 		}
-		var found []string
-		_ = fs.WalkDir(in.Dir, ".", func(p string, d fs.DirEntry, err error) error {
-			if err == nil && d.Type()&fs.ModeSymlink != 0 {
-				found = append(found, p)
-			}
-			return nil // Unreadable files are reported by the upload.
-		})
-		if n := len(found); n > 0 {
-			t.State("input",
-				fmt.Sprintf("%s: skipped %d %s, such as %s; "+
-					"pass the targets with their own --input, or copy the directory with cp -rL",
-					in.Name, n, humanize.Plural(n, "link"), found[0]))
+		listing, err := in.List()
+		if err != nil {
+			return term.Usage("", "input %s: %v", in.Name, err)
+		}
+		if len(listing.Hidden) > 0 {
+			t.State("input", fmt.Sprintf("%s: left out the hidden %s · to upload such files, add --hidden",
+				in.Name, someOf(listing.Hidden)))
+		}
+		if len(listing.Keys) > 0 {
+			t.State("input", fmt.Sprintf("%s: left out %s, because keys are never uploaded", in.Name, someOf(listing.Keys)))
 		}
 	}
+	return nil
+}
+
+// someOf lists the first few of some names, and counts the rest.
+func someOf(names []string) string {
+	const maxNamed = 8
+	list := strings.Join(names[:min(len(names), maxNamed)], ", ")
+	if len(names) > maxNamed {
+		list += fmt.Sprintf(" and %d more", len(names)-maxNamed)
+	}
+	return list
 }
 
 // TakeStdin reserves stdin for one use, and fails if it is already reserved.

@@ -61,6 +61,8 @@ type Options struct {
 	auditorPrefixes  []string       // ID prefixes of the --audit keepers
 	hasClass         bool           // whether --class is set
 	public           bool           // whether all inputs are public
+	hidden           bool           // whether input directories include their hidden files
+	links            client.Links   // of input directories
 	stdin            bool           // whether stdin is already in use
 	passesStdin      bool           // whether the module reads this command's stdin
 
@@ -76,6 +78,14 @@ var Known = [...]option{
 			"JOB/PATH is an output of an earlier job, which stays on the mesh (repeatable)",
 		set:  setInput,
 		Many: true, keyed: true,
+	},
+	{
+		Name: "hidden", Usage: "Also upload the files of input directories whose names start with a dot",
+		set: boolSetter(func(d *Options) *bool { return &d.hidden }), Alone: true,
+	},
+	{
+		Name: "links", set: setLinks,
+		Usage: "`ACTION` for a symbolic link that leaves its input directory: follow or skip (default: refuse the job)",
 	},
 	{
 		Name: "stdin", Usage: "Read stdin to its end, and pass it to the module's stdin (default: leave it unread)",
@@ -284,6 +294,8 @@ func Read(settings []Setting) (*Options, error) {
 	}
 	for i := range d.Inputs {
 		d.Inputs[i].Public = d.public
+		d.Inputs[i].Hidden = d.hidden
+		d.Inputs[i].Links = d.links
 	}
 	if d.NoRetention && (d.public || d.Audit == record.AuditAny) {
 		return nil, term.Usage("meshctl submit --help",

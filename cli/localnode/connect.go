@@ -131,7 +131,7 @@ func needsOnlyLedger(c *cli.Context) bool {
 // ClientConfig returns the client configuration for the joined mesh.
 func (u User) ClientConfig() client.Config {
 	cfg := client.Config{Book: AddressBook(u.Home), Members: MembersFile(MeshFile(u.Home)),
-		Proxy: http.ProxyFromEnvironment}
+		Proxy: http.ProxyFromEnvironment, Hub: HubURL()}
 	if h, ok := FindHolder(NodeBase(u.Home)); ok {
 		cfg.Addrs = map[record.NodeID]string{h.Node: h.Addr}
 	}

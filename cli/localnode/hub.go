@@ -17,9 +17,12 @@ const (
 	hubOff      = "off"
 )
 
+// HubURL returns the address of the hub from which this user downloads models.
+func HubURL() string { return cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co") }
+
 // ReadHub returns the address from which a gateway fetches public weights, or "" if it must not.
 func ReadHub(c *cli.Context, log *slog.Logger) (string, error) {
-	address := cmp.Or(c.String("hub"), os.Getenv(hubVariable), os.Getenv("HF_ENDPOINT"), "https://huggingface.co")
+	address := cmp.Or(c.String("hub"), os.Getenv(hubVariable), HubURL())
 	if address == hubOff || !c.Bool("gateway") && !c.IsSet("hub") {
 		return "", nil
 	}

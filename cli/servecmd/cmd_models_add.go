@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/modelfit"
+	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/chattemplate"
@@ -178,7 +179,7 @@ func (t Commands) describe(
 			t.State("warning", fmt.Sprintf("continuing without the saved login: %v", unreadable))
 		}
 		hub := catalogue.Hub{
-			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: token,
+			URL: localnode.HubURL(), Token: token,
 			Dir: cat.Downloads(), Progress: scr.Moved, Mix: o.mix,
 			Found: func(f wire.HubFile) { onHub[f.SHA256] = f },
 			Anonymous: func() {

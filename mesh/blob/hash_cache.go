@@ -26,7 +26,7 @@ const (
 
 // hashCachePaths returns the places for a source's hashes, in the order of preference.
 func (s *Store) hashCachePaths(l *lazyBlob) (paths []string) {
-	if s.dir == "" || l.Stamp == "" {
+	if s.dir == "" || l.cacheKey == (record.Ref{}) {
 		return nil
 	}
 	if s.cfg.HashDir != "" {

@@ -14,8 +14,8 @@ import (
 // A Source is content stored outside the blob store, such as a tenant's file.
 type Source struct {
 	Size int64 // size in bytes
-	// Stamp is a version tag that must change whenever the content changes. Hashes are cached by Stamp, so unchanged
-	// content is not read again. An empty Stamp disables the cache.
+	// Stamp may identify content that cannot change, which then is hashed only once. Without a Stamp, the content is
+	// read every time. A file's size and times are no Stamp, because a write through a mapping can leave them unchanged.
 	Stamp string
 	// Open is called for each pass over the content. Close may return ErrChanged.
 	Open func() (Content, error)
@@ -55,17 +55,10 @@ func (s *Store) lend(ctx context.Context, secret []byte, src Source, progress fu
 	if progress == nil {
 		progress = noProgress
 	}
-	l := &lazyBlob{Source: src, cacheKey: Sum(fmt.Appendf(nil, "%x %d %s", secret, src.Size, src.Stamp))}
-	if secret == nil {
-		l.cacheKey = Sum(fmt.Appendf(nil, "plain %d %s", src.Size, src.Stamp))
-	}
-	m, known := s.loadHashes(l)
-	if !known {
-		var err error
-		if m, err = s.hashSource(ctx, secret, src, progress); err != nil {
-			return record.Blob{}, err
-		}
-		s.saveHashes(l, m)
+	l := &lazyBlob{Source: src}
+	m, err := s.hashesOf(ctx, secret, l, progress)
+	if err != nil {
+		return record.Blob{}, err
 	}
 	l.leaves = m.Leaves
 	if secret != nil {
@@ -78,16 +71,32 @@ func (s *Store) lend(ctx context.Context, secret []byte, src Source, progress fu
 	return record.Blob{Ref: m.Ref, Size: uint64(src.Size), Key: l.key}, nil
 }
 
-// hashSource reads the source twice: once to hash the plaintext, which determines the key, and once to hash the
-// ciphertext, which gives the blob's name. With a nil secret there is no ciphertext.
-func (s *Store) hashSource(
-	ctx context.Context, secret []byte, src Source, progress func(int64),
+// hashesOf hashes the plaintext, which determines the key, and then the ciphertext, which gives the blob's name. The
+// cache saves the second pass for a plaintext that it knows, and both for a Stamp. With a nil secret there is no
+// ciphertext.
+func (s *Store) hashesOf(
+	ctx context.Context, secret []byte, l *lazyBlob, progress func(int64),
 ) (m hashCache, err error) {
+	src := l.Source
+	lookUp := func(identity string) (hashCache, bool) {
+		l.cacheKey = Sum(fmt.Appendf(nil, "%t %x %d %s", secret == nil, secret, src.Size, identity))
+		return s.loadHashes(l)
+	}
+	if src.Stamp != "" {
+		if cached, ok := lookUp("stamp " + src.Stamp); ok {
+			return cached, nil
+		}
+	}
 	c, err := src.Open()
 	if err != nil {
 		return m, err
 	}
-	defer func() { err = cmp.Or(err, c.Close()) }()
+	isNew := src.Stamp != ""
+	defer func() {
+		if err = cmp.Or(err, c.Close()); err == nil && isNew {
+			s.saveHashes(l, m)
+		}
+	}()
 	m.Leaves = make([]leaf, groupsOf(src.Size))
 	hash := func(r io.ReaderAt, done int64) error {
 		return s.runPipeline(pipeline{
@@ -111,10 +120,32 @@ func (s *Store) hashSource(
 		progress(src.Size)
 		return m, nil
 	}
+	if src.Stamp == "" {
+		if cached, ok := lookUp("content " + m.Plain.String()); ok {
+			progress(src.Size)
+			return cached, nil
+		}
+	}
+	isNew = true
 	// Decrypt is used to encrypt here, because encryption and decryption are the same operation in CTR mode.
-	err = hash(Decrypt(c, ContentKey(secret, m.Plain)), src.Size)
+	err = hash(Decrypt(unchangedContent{c, slices.Clone(m.Leaves)}, ContentKey(secret, m.Plain)), src.Size)
 	m.Ref = root(m.Leaves)
 	return m, err
+}
+
+// An unchangedContent fails for a group that no longer has its hash. Otherwise the cache would keep one content's
+// ciphertext under another's plaintext hash. Each read must be one whole group.
+type unchangedContent struct {
+	io.ReaderAt
+	leaves []leaf
+}
+
+func (c unchangedContent) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := c.ReaderAt.ReadAt(b, offset)
+	if n == len(b) && !checkGroup(c.leaves, offset/groupBytes, b) {
+		return 0, ErrChanged
+	}
+	return n, err
 }
 
 func readSource(r io.ReaderAt, i int64, b []byte) error {

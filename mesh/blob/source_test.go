@@ -118,3 +118,17 @@ func TestStoresShareBoundedHashesAndRebuildDamagedOnes(t *testing.T) {
 		t.Error("the hashes exceed their limit")
 	}
 }
+
+func TestLendWithoutAStampSeesEveryChange(t *testing.T) {
+	secret, plain := []byte("secret"), content(3<<20, 1)
+	here, _ := newLAN(t).join(1, t.TempDir(), blob.Config{})
+	src := blob.Source{Size: 3 << 20, Open: func() (blob.Content, error) { return memory{bytes.NewReader(plain)}, nil }}
+	for _, first := range []byte{1, 2, 2, 1} {
+		plain[2<<20] = first
+		var want bytes.Buffer
+		blob.Encrypt(blob.ContentKey(secret, blob.Sum(plain)), &want).Write(plain)
+		if b, err := here.Lend(t.Context(), secret, src, nil); err != nil || b.Ref != blob.Sum(want.Bytes()) {
+			t.Errorf("with the byte %d, Lend returns another blob: %v", first, err)
+		}
+	}
+}

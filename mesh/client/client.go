@@ -41,6 +41,8 @@ type Config struct {
 	HashDir string
 	// NoHub sets Request.NoHub for every request.
 	NoHub bool
+	// Hub is the URL of the hub from which this user gets models. Empty means that no HubSource is shown to be public.
+	Hub string
 	// Gateway is the gateway that jobs are submitted to. Zero means the nearest one that is up, as
 	// found by Client.Connect. Other requests fail over to any gateway in both cases.
 	Gateway record.NodeID
@@ -76,6 +78,7 @@ type Client struct {
 	inboxes  inboxTable
 	pause    submitPause
 	noHub    bool
+	hub      string
 
 	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end
@@ -126,7 +129,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 		choice:  gatewayChoice{pinned: gateway == c.Gateway, current: gateway, level: m.Value.FeatureLevel()},
 		author:  author.New(key, picker, m.Value),
 		keepers: wire.KeepersOf(m.Value, picker, key.ID()), sealer: identity.NewSealer(), opener: opener, now: c.Now,
-		sent: map[sentBlob]time.Time{}, noHub: c.NoHub}
+		sent: map[sentBlob]time.Time{}, noHub: c.NoHub, hub: c.Hub}
 	cl.membersAt.Store(time.Now().UnixMilli())
 	return cl, nil
 }

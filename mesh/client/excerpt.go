@@ -37,8 +37,5 @@ func ExcerptInput(name, path string, info fs.FileInfo, e wire.Excerpt) (Input, e
 		return content{conversion.ReaderAt(f, e.Offset), watchedFile{f, info}}, nil
 	}
 	source := blob.Source{Size: conversion.Size(), Open: func() (blob.Content, error) { return open() }}
-	if stamp := fingerprint(path, info); stamp != "" {
-		source.Stamp = fmt.Sprintf("%s%d %d %q", stamp, e.Offset, e.Length, e.Types)
-	}
 	return Input{Name: name, Source: &source, Open: func() (io.ReadCloser, error) { return open() }}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/hub"
 	"idlemesh/mesh/wire"
 )
 
@@ -14,12 +15,14 @@ import (
 type HubSource struct {
 	File    wire.HubFile
 	Excerpt wire.Excerpt
+	// MayBePrivate keeps the file's name from the gateway, unless Config.Hub offers the file without a login.
+	MayBePrivate bool
 }
 
 // noteHubSource records that a blob can be made from a file on Hugging Face, so that the gateway is asked to fetch it
 // before the upload starts.
 func (u *uploader) noteHubSource(source *HubSource, b record.Blob) {
-	if source == nil || b.Size < wire.MinHubBlob {
+	if source == nil || b.Size < wire.MinHubBlob || source.MayBePrivate && !u.isPublic(source.File) {
 		return
 	}
 	i := slices.IndexFunc(u.fromHub, func(q wire.HubRequest) bool {
@@ -30,6 +33,20 @@ func (u *uploader) noteHubSource(source *HubSource, b record.Blob) {
 		u.fromHub = append(u.fromHub, wire.HubRequest{File: source.File})
 	}
 	u.fromHub[i].Parts = append(u.fromHub[i].Parts, wire.HubPart{Excerpt: source.Excerpt, Blob: b})
+}
+
+// isPublic asks the tenant's own hub, which knows the file's name already, whether anyone may download the file.
+func (u *uploader) isPublic(f wire.HubFile) bool {
+	isPublic, isKnown := u.onHub[f]
+	if isKnown || u.c.hub == "" {
+		return isPublic
+	}
+	err := hub.Client{URL: u.c.hub}.Probe(u.ctx, f)
+	if err != nil && u.hubFailed != nil {
+		u.hubFailed(fmt.Errorf("uploading the weights in %s of %s, which may be private: %w", f.Path, f.Repository, err))
+	}
+	u.onHub[f] = err == nil
+	return err == nil
 }
 
 func sizeOfParts(requests ...wire.HubRequest) (n int64) {

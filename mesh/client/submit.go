@@ -110,8 +110,11 @@ type Input struct {
 	Name string
 	// Open opens the file at its start. It may be called more than once.
 	Open func() (io.ReadCloser, error)
-	// Dir makes the input a directory instead of a file. Only regular files are uploaded.
+	// Dir makes the input a directory instead of a file. List says what of it is uploaded.
 	Dir fs.FS
+	// Hidden includes the members of Dir whose names start with a dot.
+	Hidden bool
+	Links  Links
 	// Public stores the input unencrypted, once for all tenants. Anyone who knows its hash can then read it, and
 	// providers that have it cached are preferred.
 	Public bool

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
@@ -21,7 +20,6 @@ import (
 const (
 	packSize = 16 << 20  // maximum bytes of small files that are packed into one blob
 	lendSize = 256 << 10 // content of at least this many bytes is uploaded in place, without a cached copy
-	maxFiles = 100_000   // maximum files per input directory
 )
 
 // An uploader encrypts content and sends it to the gateway. It uses convergent encryption: a blob's key is derived
@@ -38,6 +36,7 @@ type uploader struct {
 	hashOnly     bool  // see Request.hashOnly
 	read, listed int64 // input bytes read and input bytes discovered so far
 
+	onHub       map[wire.HubFile]bool // the answers of isPublic
 	fromHub     []wire.HubRequest
 	askedForHub []record.NodeID // the gateways that have answered those requests
 	hubFailed   func(error)
@@ -48,7 +47,7 @@ func (c *Client) uploader(ctx context.Context, progress func(string, int64, int6
 		progress = func(string, int64, int64) {}
 	}
 	secret := c.key.Secret("blob")
-	return &uploader{c: c, ctx: ctx, secret: secret[:], progress: progress}
+	return &uploader{c: c, ctx: ctx, secret: secret[:], progress: progress, onHub: map[wire.HubFile]bool{}}
 }
 
 // bytes encrypts b and stores it in the local cache.
@@ -177,6 +176,8 @@ func (u *uploader) single(in Input) (_ record.Input, err error) {
 		out.Blob = in.Stored.Blob
 	case in.Source != nil && !u.forceCopy && in.Source.Size >= wire.MinHubBlob:
 		out.Blob, err = u.lend(*in.Source)
+	case isKey(in.Open):
+		err = errKey
 	default:
 		out.Blob, err = u.file(in.Open)
 	}
@@ -186,10 +187,11 @@ func (u *uploader) single(in Input) (_ record.Input, err error) {
 // directory adds an input directory as pack blobs plus a record.Tree that locates each file in them.
 func (u *uploader) directory(in Input) (record.Input, error) {
 	out := record.Input{Name: in.Name, Dir: true}
-	packs, total, err := listPacks(in.Dir)
+	listing, err := in.List()
 	if err != nil {
 		return out, err
 	}
+	packs, total := groupIntoPacks(listing.Files)
 	u.listed = u.read + total
 	var tree record.Tree
 	for _, files := range packs {
@@ -200,7 +202,7 @@ func (u *uploader) directory(in Input) (record.Input, error) {
 		var off uint64
 		for i, f := range files {
 			tree.Files = append(tree.Files, record.TreeFile{
-				Path: f.path, Pack: uint32(len(out.Packs)), Offset: off, Size: sizes[i],
+				Path: f.Path, Pack: uint32(len(out.Packs)), Offset: off, Size: sizes[i],
 			})
 			off += sizes[i]
 		}
@@ -215,42 +217,29 @@ func (u *uploader) directory(in Input) (record.Input, error) {
 	return out, err
 }
 
-// listPacks groups a directory's regular files into packs and sums their sizes. A large file gets its own pack.
-func listPacks(dir fs.FS) (packs [][]file, total int64, err error) {
-	count, remaining := 0, int64(-1)
-	err = fs.WalkDir(dir, ".", func(p string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
-			return err
-		}
-		if !utf8.ValidString(p) {
-			return fmt.Errorf("%q: the name is not UTF-8: rename the file", p)
-		}
-		if count++; count > maxFiles {
-			return fmt.Errorf("more than %d files", maxFiles)
-		}
-		info, err := d.Info()
-		if err != nil {
-			return err
-		}
-		if info.Size() > remaining {
+// groupIntoPacks groups a directory's files and sums their sizes. A large file gets its own pack.
+func groupIntoPacks(files []File) (packs [][]File, total int64) {
+	remaining := int64(-1)
+	for _, f := range files {
+		if f.Info.Size() > remaining {
 			packs, remaining = append(packs, nil), packSize
 		}
-		packs[len(packs)-1] = append(packs[len(packs)-1], file{p, info})
-		remaining, total = remaining-info.Size(), total+info.Size()
-		return nil
-	})
-	return packs, total, err
+		packs[len(packs)-1] = append(packs[len(packs)-1], f)
+		remaining -= f.Info.Size()
+		total += f.Info.Size()
+	}
+	return packs, total
 }
 
 // pack adds files as one blob and returns the size of each file in it.
-func (u *uploader) pack(dir fs.FS, files []file) (b record.Blob, sizes []uint64, err error) {
-	if files[0].info.Size() > packSize {
-		b, err = u.file(func() (io.ReadCloser, error) { return dir.Open(files[0].path) })
+func (u *uploader) pack(dir fs.FS, files []File) (b record.Blob, sizes []uint64, err error) {
+	if files[0].Info.Size() > packSize {
+		b, err = u.file(func() (io.ReadCloser, error) { return dir.Open(files[0].Path) })
 		return b, []uint64{b.Size}, err
 	}
 	if src := packSource(dir, files); u.lends(src) {
 		for _, f := range files {
-			sizes = append(sizes, uint64(f.info.Size()))
+			sizes = append(sizes, uint64(f.Info.Size()))
 		}
 		b, err = u.lend(src)
 		return b, sizes, err

@@ -90,6 +90,18 @@ func parse(path string, b []byte) (Key, error) {
 	return keyOf(priv), nil
 }
 
+// MayBeKeyFile reports whether a size is that of a key file, with either kind of line end.
+func MayBeKeyFile(size int64) bool { return size >= minKeyFile && size <= maxKeyFile }
+
+const minKeyFile, maxKeyFile = 118, 128
+
+// IsKeyFile reports whether a reader holds a key file. It reads only as much as one can have.
+func IsKeyFile(r io.Reader) bool {
+	b, _ := io.ReadAll(io.LimitReader(r, maxKeyFile+1)) // Part of a key file does not parse.
+	_, err := parse("", b)
+	return err == nil
+}
+
 // The create function writes a new key to a temporary file and hard-links it into place, so that readers never see a
 // partial file. Unlike a rename, the link fails if the key already exists. A racing process therefore cannot
 // overwrite a key that is in use.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"slices"
@@ -49,16 +50,16 @@ func Files(inputs []client.Input) (files []File, err error) {
 			files = append(files, File{in.Name, r})
 			continue
 		}
-		err := fs.WalkDir(in.Dir, ".", func(path string, d fs.DirEntry, err error) error {
-			if err != nil || !d.Type().IsRegular() {
-				return err
-			}
-			r, err := SectionOf(func() (io.ReadCloser, error) { return in.Dir.Open(path) })
-			files = append(files, File{in.Name + "/" + path, r})
-			return err
-		})
+		listing, err := in.List()
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("input %s: %w", in.Name, err)
+		}
+		for _, f := range listing.Files {
+			r, err := SectionOf(func() (io.ReadCloser, error) { return in.Dir.Open(f.Path) })
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, File{in.Name + "/" + f.Path, r})
 		}
 	}
 	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })

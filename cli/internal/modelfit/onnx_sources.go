@@ -63,7 +63,7 @@ func addExcerpts(inputs map[string]client.Input, f job.SourceFile) error {
 			return err
 		}
 		if f.Repository != "" {
-			in.Hub = &client.HubSource{File: onHub, Excerpt: wire.Excerpt(x)}
+			in.Hub = &client.HubSource{File: onHub, Excerpt: wire.Excerpt(x), MayBePrivate: true}
 		}
 		inputs[location] = in
 	}

@@ -39,6 +39,7 @@ def hub(hub_with_mesh, monkeypatch):
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(hub_with_mesh.cache))
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     monkeypatch.setenv("HF_TOKEN", "hf_secret")
+    monkeypatch.setenv("HF_ENDPOINT", hub_with_mesh.url)
     monkeypatch.delenv("IDLEMESH_HUB", raising=False)
     hub_with_mesh.requests, hub_with_mesh.refusal = [], None
     yield hub_with_mesh

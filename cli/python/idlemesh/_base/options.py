@@ -53,6 +53,8 @@ class JobOptions(TypedDict, total=False):
 class SubmitOptions(JobOptions, total=False):
     """The options of a job that runs any module."""
 
+    hidden: bool
+    links: Literal["follow", "skip"]
     shards: int
     service: bool
     pool: int
