@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -29,46 +29,47 @@ const (
 	jobFileName = "job.yaml"
 )
 
-// The save method writes outputs, receipts, proofs and job.yaml under dir. Names chosen by a module cannot escape dir
-// through `..` or symlinks. If one file cannot be written, the remaining files are still saved.
+// The save method writes outputs, receipts, proofs and job.yaml under dir. If one file cannot be written, the remaining
+// files are still saved.
 func (t commands) save(
 	ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting,
 ) error {
-	if err := makeDir(dir); err != nil {
+	out, err := openOutputDir(dir, o.info.Job.JobID(), o.topLevelOutputs())
+	if err != nil {
 		return saveError(o, []error{err})
-	}
-	written := fileSet{}
-	if settings != nil || o.wasSavedTo(dir) {
-		written.add(filepath.Join(dir, jobFileName))
 	}
 	var errs []error
 	for i, x := range o.tasks {
-		if x.Receipt != nil || x.exported {
-			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], o.taskDir(dir, x), written)...)
-		}
-		if ctx.Err() != nil {
-			return fmt.Errorf("output-dir: %w", context.Cause(ctx))
+		if ctx.Err() == nil && (x.Receipt != nil || x.exported) {
+			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], out, o.taskDir(".", x))...)
 		}
 	}
-	if settings != nil {
+	if ctx.Err() == nil && settings != nil {
 		// Only the user may read job.yaml, because the job's environment variables may hold secrets.
-		f, err := os.OpenFile(filepath.Join(dir, jobFileName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-		if err == nil {
-			err = errors.Join(jobspec.WriteJobFile(f, settings), f.Close())
-		}
+		err := out.write(jobFileName, 0o600, func(w io.Writer) error { return jobspec.WriteJobFile(w, settings) })
 		errs = appendFileError(errs, jobFileName, err)
 	}
-	t.warnOfLeftovers(dir, written)
+	errs = appendFileError(errs, indexName, out.close())
+	if out.moved > 0 {
+		t.Notice(message.LeftoverFiles, "output", fmt.Sprintf("moved %d earlier %s to %s",
+			out.moved, humanize.Plural(out.moved, "file"), filepath.Join(dir, out.aside)))
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("output-dir: %w", context.Cause(ctx))
+	}
 	return saveError(o, errs)
 }
 
-// makeDir creates the output directory. `meshctl submit` calls it before submitting, so that a bad path fails before
-// the job is paid for.
-func makeDir(dir string) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return term.PlainError(err)
+// topLevelOutputs returns the first elements of the paths of the job's outputs.
+func (o outcome) topLevelOutputs() map[string]bool {
+	names := map[string]bool{}
+	for _, x := range o.tasks {
+		for _, out := range x.manifest.Outputs {
+			first, _, _ := strings.Cut(out.Name, "/")
+			names[strings.ToLower(first)] = true
+		}
 	}
-	return nil
+	return names
 }
 
 // appendFileError appends err, if any, to errs, prefixed with the file's name.
@@ -115,18 +116,15 @@ func (o outcome) taskDir(dir string, x taskOutcome) string {
 // saveTask writes a task's proof and receipt, then its outputs. It reports each file that is saved under a different
 // name.
 func (t commands) saveTask(
-	ctx context.Context, cl *client.Client, x *taskOutcome, dir string, written fileSet,
+	ctx context.Context, cl *client.Client, x *taskOutcome, out *outputDir, taskDir string,
 ) (errs []error) {
-	root, err := openDir(dir)
-	if err != nil {
-		return []error{err}
+	write := func(name string, fill func(io.Writer) error) error {
+		return out.write(path.Join(taskDir, name), 0o666, fill)
 	}
-	defer root.Close()
 	if x.Receipt != nil {
-		errs = x.savePayment(root)
-		written.add(filepath.Join(dir, proofName))
-		written.add(filepath.Join(dir, receiptName))
+		errs = x.savePayment(write)
 	}
+	dir := filepath.Join(out.root.Name(), taskDir)
 	names := nameFiles(runtime.GOOS, x.manifest.Outputs)
 	var files []outputFile
 	for stream, b := range map[string]record.Blob{"stdout": x.manifest.Stdout, "stderr": x.manifest.Stderr} {
@@ -137,14 +135,13 @@ func (t commands) saveTask(
 	for _, out := range x.manifest.Outputs {
 		files = append(files, outputFile{original: out.Name, name: names.assigned[out.Name], blob: out.Blob})
 	}
-	t.download(ctx, cl, root, files)
+	t.download(ctx, cl, write, files)
 	for _, f := range files {
 		if f.err != nil {
 			errs = appendFileError(errs, f.name, f.err)
 			continue
 		}
 		path := filepath.Join(dir, f.name)
-		written.add(path)
 		switch {
 		case f.name == f.original:
 		case f.isStream:
@@ -160,49 +157,16 @@ func (t commands) saveTask(
 }
 
 // savePayment writes a task's receipt, and the proof that the ledger has paid it.
-func (x *taskOutcome) savePayment(root *os.Root) (errs []error) {
+func (x *taskOutcome) savePayment(write writeFunc) (errs []error) {
 	proof, err := x.proof.MarshalText()
 	errs = appendFileError(errs, proofName, err)
 	for name, b := range map[string][]byte{proofName: proof, receiptName: x.Receipt.Raw()} {
-		errs = appendFileError(errs, name, writeIn(root, name, func(w io.Writer) error {
+		errs = appendFileError(errs, name, write(name, func(w io.Writer) error {
 			_, err := w.Write(b)
 			return err
 		}))
 	}
 	return errs
-}
-
-func openDir(dir string) (*os.Root, error) {
-	if err := makeDir(dir); err != nil {
-		return nil, err
-	}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return nil, term.PlainError(err)
-	}
-	return root, nil
-}
-
-// writeIn writes a file under root atomically, through a temporary file and a rename.
-func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
-	if err := root.MkdirAll(path.Dir(name), 0o777); err != nil {
-		return err
-	}
-	// Give the temporary file a random name. A name derived from the output's could collide with another output or be
-	// too long.
-	part := path.Join(path.Dir(name), "."+rand.Text()+".part")
-	f, err := root.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o666)
-	if err != nil {
-		return err
-	}
-	err = errors.Join(fill(f), f.Close())
-	if err == nil {
-		err = root.Rename(part, name)
-	}
-	if err != nil {
-		root.Remove(part)
-	}
-	return err
 }
 
 const maxFileName = 255 // maximum length of a file name in bytes
@@ -219,8 +183,8 @@ type fileNames struct {
 // that a renamed output cannot take another output's name.
 func nameFiles(system string, outputs []record.Output) fileNames {
 	f := fileNames{
-		system, map[string]string{}, map[string]bool{proofName: true, receiptName: true, jobFileName: true},
-		map[string]int{},
+		system, map[string]string{},
+		map[string]bool{proofName: true, receiptName: true, jobFileName: true, indexName: true}, map[string]int{},
 	}
 	for _, mayChange := range []bool{false, true} {
 		for _, o := range outputs {

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"io"
-	"os"
 
 	"golang.org/x/sync/errgroup"
 
@@ -28,8 +27,11 @@ type outputFile struct {
 	err            error // why the file was not saved
 }
 
-// download saves files under root, and sets the error of each that it cannot save.
-func (t commands) download(ctx context.Context, cl *client.Client, root *os.Root, files []outputFile) {
+// A writeFunc saves one of a task's files.
+type writeFunc func(name string, fill func(io.Writer) error) error
+
+// download saves files, and sets the error of each that it cannot save.
+func (t commands) download(ctx context.Context, cl *client.Client, write writeFunc, files []outputFile) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	var done, total int64
@@ -46,7 +48,7 @@ func (t commands) download(ctx context.Context, cl *client.Client, root *os.Root
 			f := &files[i]
 			saving.Go(func() error {
 				if f.err = context.Cause(ctx); f.err == nil {
-					f.err = writeIn(root, f.name, func(w io.Writer) error { return cl.Read(ctx, f.blob, 0, w, nil) })
+					f.err = write(f.name, func(w io.Writer) error { return cl.Read(ctx, f.blob, 0, w, nil) })
 				}
 				return nil
 			})

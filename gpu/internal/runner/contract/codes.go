@@ -5,7 +5,7 @@ const (
 	CodeNotFinite     = "not_finite"     // a step would have made the state NaN or infinite
 	CodeStorageQuota  = "storage_quota"  // the account cannot store so much on the gateway
 	CodeRoutine       = "routine"        // a notice that explains no error
-	CodeLeftoverFiles = "leftover_files" // the output directory also holds other files
+	CodeLeftoverFiles = "leftover_files" // earlier files of the output directory have moved to a subdirectory
 	CodeHubFailed     = "hub_failed"     // weights are uploaded, because the gateway cannot fetch them
 	CodeProgress      = "progress"       // the text has a phase, the bytes that are done and their total
 	CodeNotDurable    = "not_durable"    // the tensor service can run only as a chain of jobs
