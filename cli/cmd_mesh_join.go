@@ -18,7 +18,8 @@ import (
 
 func nameFlag() cli.Flag {
 	return &cli.StringFlag{Name: "name",
-		Usage: "Public `NAME` of your account and node, when joining with an invitation (default: the host name)"}
+		Usage: "Public `NAME` of your account and node, when joining with an invitation " +
+			"(default: the host name in a team, and none in a market)"}
 }
 
 // membershipCommands returns the commands that choose the home's mesh.

@@ -51,7 +51,10 @@ func (t commands) nodeCommand() *cli.Command {
 					Name:  "witness",
 					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node as a witness",
 				},
-				&cli.StringFlag{Name: "join", Usage: "Join a mesh before starting, given an `INVITE` or ADDR#MESHID"},
+				&cli.StringFlag{
+					Name: "join", EnvVars: []string{"IDLEMESH_JOIN"},
+					Usage: "Join a mesh before starting, given an `INVITE` or ADDR#MESHID",
+				},
 				nameFlag(),
 				&cli.StringFlag{
 					Name:  "listen",

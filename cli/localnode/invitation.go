@@ -104,7 +104,10 @@ func (u User) Introduce(ctx context.Context, cl *client.Client, occasion string)
 	if err != nil {
 		return err
 	}
-	name := cmp.Or(u.Name, hostName())
+	name := u.Name
+	if name == "" && cl.IsTeam() { // A market's ledger is public, and a host name is often its owner's name.
+		name = hostName()
+	}
 	for _, key := range []identity.Key{u.Key, node} {
 		if err == nil && name != "" && (names[key.ID()] == "" || u.Name != "") {
 			_, err = cl.AppendAs(ctx, key, record.Entry{Kind: record.TypeName,

@@ -10,8 +10,9 @@ import (
 )
 
 func main() {
+	args := takeArguments(os.Args)
 	ctx, stop := interrupt.NotifyContext(context.Background())
-	code := cli.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
+	code := cli.Run(ctx, args, os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
 }

@@ -60,6 +60,7 @@ func render(t *testing.T, values string) map[string]any {
 		objects[head.Kind] = map[string]any{"apps/v1 DaemonSet": &apps.DaemonSet{},
 			"apps/v1 StatefulSet": &apps.StatefulSet{},
 			"v1 Service":          &core.Service{}, "v1 ConfigMap": &core.ConfigMap{},
+			"v1 Secret":                               &core.Secret{},
 			"v1 ServiceAccount":                       &core.ServiceAccount{},
 			"policy/v1 PodDisruptionBudget":           &policy.PodDisruptionBudget{},
 			rbac.GroupName + "/v1 ClusterRole":        &rbac.ClusterRole{},
@@ -76,8 +77,8 @@ func render(t *testing.T, values string) map[string]any {
 
 func TestChart(t *testing.T) {
 	const values = "provider.join=a:1#b,provider.devices={cuda:0,cuda:1},gateway.secret=s,gateway.storageClassName=fast"
-	if got := render(t, values); len(got) != 8 {
-		t.Errorf("%d kinds, want 8", len(got))
+	if got := render(t, values); len(got) != 9 {
+		t.Errorf("%d kinds, want 9", len(got))
 	}
 }
 
@@ -200,6 +201,7 @@ func TestPods(t *testing.T) {
 	run(t, "install", "-D", "-m", "400", "-t", dir+"/gateway", dir+"/operator/mesh.cbor", dir+"/operator/node.key")
 	gateway := start(t, chart["StatefulSet"].(*apps.StatefulSet).Spec.Template.Spec, dir+"/gateway", "=:7117",
 		"="+addr) + "/metrics"
+	t.Setenv("IDLEMESH_JOIN", chart["Secret"].(*core.Secret).StringData["join"])
 	provider := start(t, chart["DaemonSet"].(*apps.DaemonSet).Spec.Template.Spec, dir+"/provider",
 		"=/policy", "="+dir, "=/pod-resources", "="+dir, "$(NODE)", "gpu-1 --kube-account="+dir) + "/metrics"
 	is := func(state string, tasks int) []byte {

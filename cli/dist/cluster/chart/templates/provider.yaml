@@ -8,6 +8,11 @@ data:
   policy.yaml: {{ toYaml $p.policy | quote }}
 ---
 apiVersion: v1
+kind: Secret
+metadata: {name: {{ $name }}}
+stringData: {join: {{ $p.join | quote }}}
+---
+apiVersion: v1
 kind: ServiceAccount
 metadata: {name: {{ $name }}}
 ---
@@ -48,7 +53,6 @@ spec:
             - node
             - run
             - --provider
-            - {{ print "--join=" $p.join | quote }}
             - --device={{ $device }}
             - --policy=/policy/policy.yaml
             - --drain={{ $p.drainSeconds }}s
@@ -58,6 +62,7 @@ spec:
             - --public-metrics
           env:
             - {name: NVIDIA_VISIBLE_DEVICES, value: all}
+            - {name: IDLEMESH_JOIN, valueFrom: {secretKeyRef: {name: {{ $name }}, key: join}}}
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           resources: {{ toJson $p.resources }}
           volumeMounts:
