@@ -57,7 +57,7 @@ func (t commands) printBill(m record.Mesh, o outcome, b billOptions) {
 		}
 	}
 	if dir != "" && b.hasJobFile {
-		t.Hint("rerun", "meshctl submit --job "+filepath.Join(dir, jobFileName))
+		t.Hint("rerun", "meshctl submit --job "+term.ShellWord(filepath.Join(dir, jobFileName)))
 	}
 }
 
@@ -132,7 +132,7 @@ func (o outcome) billDetails(m record.Mesh, dir string) []billDetail {
 	if dir != "" {
 		file := filepath.Join(o.taskDir(dir, x), proofName)
 		proof += " · " + file
-		check = "meshctl ledger verify " + file
+		check = "meshctl ledger verify " + term.ShellWord(file)
 	}
 	return append(details, billDetail{"proof", proof}, billDetail{"check", check})
 }

@@ -72,7 +72,7 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 	}
 	answer, err := call()
 	if err == nil {
-		_, err = t.Out.Write(answer)
+		_, err = term.Foreign(t.Out).Write(answer)
 	}
 	return err
 }

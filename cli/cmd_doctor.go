@@ -224,7 +224,8 @@ func (h *health) homeDir() finding {
 		return fail("choose another directory with --home", "%v", term.PlainError(err))
 	}
 	if i.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows" {
-		return warn("chmod 700 "+h.home, "%s is accessible to other users (mode %04o)", h.home, i.Mode().Perm())
+		return warn("chmod 700 "+term.ShellWord(h.home),
+			"%s is accessible to other users (mode %04o)", h.home, i.Mode().Perm())
 	}
 	return ok("%s", h.home)
 }
@@ -238,7 +239,7 @@ func (h *health) key() finding {
 		k, err := identity.Open(path)
 		switch {
 		case errors.Is(err, identity.ErrReadable):
-			return fail("chmod 600 "+path, "%s is readable by other users", path)
+			return fail("chmod 600 "+term.ShellWord(path), "%s is readable by other users", path)
 		case err != nil:
 			return fail("restore it from a backup", "%v", err)
 		}

@@ -433,9 +433,9 @@ func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client
 		t.Hint("logs", "the job is still running; use --follow to stream its output")
 	}
 	for _, x := range o.tasks {
-		if err := errors.Join(cl.Read(ctx, x.manifest.Stdout, 0, t.Out, nil),
-			cl.Read(ctx, x.manifest.Stderr, 0, t.Err, nil),
-			cl.Read(ctx, x.manifest.Log, 0, t.Err, nil)); err != nil {
+		if err := errors.Join(cl.Read(ctx, x.manifest.Stdout, 0, term.Foreign(t.Out), nil),
+			cl.Read(ctx, x.manifest.Stderr, 0, term.Foreign(t.Err), nil),
+			cl.Read(ctx, x.manifest.Log, 0, term.Foreign(t.Err), nil)); err != nil {
 			return err
 		}
 	}

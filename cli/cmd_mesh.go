@@ -274,7 +274,7 @@ func (t commands) meshShow(c *cli.Context, dir string) error {
 	}
 	_, err = t.Encode(c, v)
 	if v.Join != "" && t.Live() && !v.Params.Team {
-		fmt.Fprintf(t.Err, "others can join with: meshctl mesh join %s\n", v.Join)
+		fmt.Fprintf(t.Err, "others can join with: meshctl mesh join %s\n", term.ShellWord(v.Join))
 	}
 	return err
 }

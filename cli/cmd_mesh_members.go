@@ -110,7 +110,7 @@ func (t commands) changeMembers(c *cli.Context, added *record.PublicKey, edit me
 		}
 		if added != nil {
 			fmt.Fprintf(t.Err, "on the new node, run: meshctl node run %s --join %s\n",
-				roleFlags(cl.Mesh().Value, *added), joinAddress(c, cl))
+				roleFlags(cl.Mesh().Value, *added), term.ShellWord(joinAddress(c, cl)))
 		}
 		return nil
 	})

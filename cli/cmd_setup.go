@@ -284,7 +284,7 @@ func (q prompter) keepInstalledSettings(s *service.Service) error {
 	if err != nil {
 		return err
 	}
-	command := "meshctl " + strings.Join(args, " ")
+	command := "meshctl " + term.ShellWords(args)
 	if !sameFile(flagValue(args, "home"), s.Home) {
 		q.t.State("warning", "replacing the service of another home, which ran: "+command)
 		return nil

@@ -3,7 +3,6 @@ package cli
 import (
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -91,7 +90,7 @@ func submitSettings(c *cli.Context) ([]jobspec.Setting, error) {
 		args, rest = args[:i], args[i+1:]
 	}
 	if len(args) > 1 {
-		return nil, term.Usage("meshctl submit "+args[0]+" -- "+strings.Join(args[1:], " "),
+		return nil, term.Usage("meshctl submit "+term.ShellWord(args[0])+" -- "+term.ShellWords(args[1:]),
 			"submit: unexpected argument %q: put the module's own arguments after --", args[1])
 	}
 	var out []jobspec.Setting

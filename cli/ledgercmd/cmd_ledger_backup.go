@@ -81,7 +81,7 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	t.Hint("check", "meshctl ledger verify --dir "+args[0])
+	t.Hint("check", "meshctl ledger verify --dir "+term.ShellWord(args[0]))
 	return term.Show(t.Terminal, c, backupView{args[0], head}, backupColumns)
 }
 
@@ -140,7 +140,7 @@ func (t Commands) restore(c *cli.Context, from, home, base string, m localnode.S
 	to := filepath.Join(base, "ledger")
 	_, errAbsent := os.Stat(to)
 	if errAbsent == nil && !c.Bool("replace") {
-		return term.Usage("meshctl ledger restore "+from+" --replace",
+		return term.Usage("meshctl ledger restore "+term.ShellWord(from)+" --replace",
 			"ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
 	}
 	// The raft log belongs to the old ledger, and would skip the batches between the backup and its own snapshot.

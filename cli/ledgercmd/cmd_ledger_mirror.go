@@ -57,7 +57,7 @@ func (t Commands) ledgerMirror(c *cli.Context, args []string) error {
 				return err
 			}
 			if !c.Bool("follow") {
-				t.Hint("use", "meshctl ledger query --dir "+args[0])
+				t.Hint("use", "meshctl ledger query --dir "+term.ShellWord(args[0]))
 				return t.showMirror(c, v)
 			}
 			if v.Fetched > 0 {

@@ -98,7 +98,7 @@ func (t Commands) writeProof(c *cli.Context, b []byte) error {
 	if err := os.WriteFile(out, b, 0o666); err != nil {
 		return fmt.Errorf("ledger prove: %w", term.PlainError(err))
 	}
-	t.Hint("check", "meshctl ledger verify "+out)
+	t.Hint("check", "meshctl ledger verify "+term.ShellWord(out))
 	return nil
 }
 

@@ -7,7 +7,6 @@ import (
 	"math"
 	"os"
 	"strings"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 
@@ -35,10 +34,11 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 		return term.Usage("", "models ask: the last argument must be a question; put each message in quotes")
 	}
 	plain := c.String("output") != "json" && c.String("output") != "yaml"
+	out := term.Foreign(t.Out)
 	answer, err := openai.Client{URL: baseURL(c.String("url")), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context,
 		chatRequest(c, args[0], args[1:]), func(text string) {
 			if plain {
-				fmt.Fprint(t.Out, strings.Map(dropControl, text))
+				fmt.Fprint(out, text)
 			}
 		})
 	if plain && answer.Text != "" {
@@ -87,13 +87,4 @@ func chatRequest(c *cli.Context, model string, turns []string) map[string]any {
 		fields["max_tokens"] = c.Int("max-tokens")
 	}
 	return fields
-}
-
-// dropControl drops control characters other than newline and tab, so that model output cannot send escape sequences
-// to the terminal.
-func dropControl(r rune) rune {
-	if unicode.IsControl(r) && r != '\n' && r != '\t' {
-		return -1
-	}
-	return r
 }

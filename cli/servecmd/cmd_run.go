@@ -205,18 +205,19 @@ func (ch *chat) answer(ctx context.Context, prompt, typed string) error {
 		return err
 	}
 	plain := ch.c.String("output") != "json" && ch.c.String("output") != "yaml"
-	printer := textPrinter{out: io.Discard}
+	out := io.Discard
 	if plain {
-		printer.out = ch.Out
+		out = term.Foreign(ch.Out)
 	}
+	show := func(text []byte) { out.Write(text) }
 	turns := ch.turns
-	a, err := ch.reply(ctx, turns, prompt, printer.write)
+	a, err := ch.reply(ctx, turns, prompt, show)
 	for errors.Is(err, errTooLong) && len(turns) > 0 {
 		turns = turns[2:]
-		a, err = ch.reply(ctx, turns, prompt, printer.write)
+		a, err = ch.reply(ctx, turns, prompt, show)
 	}
 	if a.Text != "" {
-		fmt.Fprintln(printer.out)
+		fmt.Fprintln(out)
 	}
 	if errors.Is(err, errTooLong) {
 		return term.Usage("shorten it, or "+ch.model.ContextAdvice(a.Usage.Prompt),
@@ -273,21 +274,4 @@ func adaptedRequest(
 	}
 	c.Messages = append(append(c.Messages, turns...), chattemplate.Message{Role: "user", Content: prompt})
 	return template.Prepare(c, time.Now())
-}
-
-// A textPrinter prints whole characters, without those that could control the terminal.
-type textPrinter struct {
-	out     io.Writer
-	pending []byte
-}
-
-func (p *textPrinter) write(text []byte) {
-	p.pending = append(p.pending, text...)
-	n := 0
-	for n < len(p.pending) && utf8.FullRune(p.pending[n:]) {
-		_, size := utf8.DecodeRune(p.pending[n:])
-		n += size
-	}
-	fmt.Fprint(p.out, strings.Map(dropControl, string(p.pending[:n])))
-	p.pending = p.pending[n:]
 }

@@ -7,17 +7,6 @@ import (
 	"idlemesh/gpu/model/chattemplate"
 )
 
-func TestPrinterJoinsCharactersAndDropsEscapes(t *testing.T) {
-	var out strings.Builder
-	p := textPrinter{out: &out}
-	for _, b := range []byte("ç€\x1b[2J\n") {
-		p.write([]byte{b})
-	}
-	if out.String() != "ç€[2J\n" {
-		t.Errorf("got %q", out.String())
-	}
-}
-
 func TestSystemPromptReachesEveryTemplate(t *testing.T) {
 	for _, system := range []string{"", "{{ raise_exception('no system role') }}"} {
 		template := "{% for m in messages %}{% if m.role == 'system' %}" + system +

@@ -93,7 +93,7 @@ func (t Terminal) Encode(c *cli.Context, v any) (bool, error) {
 	if format == "yaml" {
 		return true, toYAML(t.Out, b)
 	}
-	_, err = t.Out.Write(b)
+	_, err = Foreign(t.Out).Write(b) // JSON leaves the control codes above 127 unescaped.
 	return true, err
 }
 
@@ -223,7 +223,7 @@ func (l *listing[T]) json(row T) error {
 	if l.live {
 		b, err := json.Marshal(row)
 		if err == nil {
-			_, err = l.t.Out.Write(append(b, '\n'))
+			_, err = Foreign(l.t.Out).Write(append(b, '\n'))
 		}
 		return err
 	}

@@ -135,9 +135,14 @@ func (s *Screen) Say(label, text string) {
 	t.State(label, text)
 }
 
-// Words returns a writer for module output that goes to w. If w is a terminal, complete lines are printed above the
-// bars, and a partial line turns the bars off permanently.
-func (s *Screen) Words(w io.Writer) io.Writer { return screenWriter{s, w} }
+// Words returns a writer for module output that goes to w, as Foreign does. On a terminal, complete lines are printed
+// above the bars, and a partial line turns the bars off permanently.
+func (s *Screen) Words(w io.Writer) io.Writer {
+	if !IsTerminal(w) {
+		return w
+	}
+	return &controlFilter{w: screenWriter{s, w}}
+}
 
 type screenWriter struct {
 	s *Screen
@@ -145,7 +150,7 @@ type screenWriter struct {
 }
 
 func (v screenWriter) Write(b []byte) (int, error) {
-	if v.s.all == nil || !IsTerminal(v.w) {
+	if v.s.all == nil {
 		return v.w.Write(b)
 	}
 	if len(b) > 0 && b[len(b)-1] == '\n' {

@@ -1,20 +1,33 @@
 package term
 
 import (
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 )
 
+// plainWord matches what no shell expands or splits.
+var plainWord = regexp.MustCompile(`^[\pL\pN@%+:,./_-][\pL\pN@%+:,./_=#-]*$`)
+
 // ShellWord quotes text so that it can be pasted into a shell as one argument.
 func ShellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
 	if runtime.GOOS == "windows" {
 		return `"` + text + `"`
 	}
-	if !strings.ContainsAny(text, " \t\n\"'\\$`&|;<>()*?[]{}#~!") {
-		return text
-	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// ShellWords joins the quoted words of a command.
+func ShellWords(words []string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = ShellWord(word)
+	}
+	return strings.Join(quoted, " ")
 }
 
 func YesNo(b bool) string {

@@ -109,9 +109,9 @@ func (l problemList) report(t term.Terminal, name string, j *job.Job) error {
 		}
 		t.State("problem", term.Clean(p.text))
 	}
-	usage := "meshctl submit " + name
+	usage := "meshctl submit " + term.ShellWord(name)
 	for _, in := range j.Model.Inputs[:min(len(j.Model.Inputs), maxProblems)] {
-		usage += " --input " + job.FileName(in.Name) + "=FILE.npy"
+		usage += " --input " + term.ShellWord(job.FileName(in.Name)+"=FILE.npy")
 	}
 	return term.Usage(term.Clean(usage), "submit: %s: %d %s; nothing was uploaded",
 		name, len(l), humanize.Plural(len(l), "problem"))
