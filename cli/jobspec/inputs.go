@@ -107,8 +107,8 @@ func (d *Options) TakeStdin() error {
 	return nil
 }
 
-// Pipe reads the contents of the input whose path is "-" from the given reader. It does nothing if there is no such
-// input.
+// Pipe reads the contents of the input whose path is "-" from the given reader, if there is one. It then applies
+// --encoding.
 func (d *Options) Pipe(in io.Reader) error {
 	for i, x := range d.Inputs {
 		if x.Dir != nil || x.Open != nil || x.Stored != nil {
@@ -120,7 +120,7 @@ func (d *Options) Pipe(in io.Reader) error {
 		}
 		d.Inputs[i].Open = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil }
 	}
-	return nil
+	return d.applyEncodings()
 }
 
 // Rooted makes relative paths in the settings resolve against the working directory.

@@ -56,9 +56,9 @@ func setProfile(d *Options, s Setting) error {
 }
 
 // Put sets (*m)[k] to v, allocating the map if it is nil.
-func Put(m *map[string]string, k, v string) {
+func Put[V any](m *map[string]V, k string, v V) {
 	if *m == nil {
-		*m = map[string]string{}
+		*m = map[string]V{}
 	}
 	(*m)[k] = v
 }

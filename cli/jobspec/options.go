@@ -7,6 +7,8 @@ package jobspec
 import (
 	"strings"
 
+	"golang.org/x/text/encoding"
+
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -66,7 +68,8 @@ type Options struct {
 	stdin            bool           // whether stdin is already in use
 	passesStdin      bool           // whether the module reads this command's stdin
 
-	outputPaths map[string]string // the inputs that are outputs of earlier jobs, by name
+	encodings   map[string]encoding.Encoding // by the input's name
+	outputPaths map[string]string            // the inputs that are outputs of earlier jobs, by name
 }
 
 // Known lists all options in the order of the help text. An unset option gets its default from the client package,
@@ -86,6 +89,10 @@ var Known = [...]option{
 	{
 		Name: "links", set: setLinks,
 		Usage: "`ACTION` for a symbolic link that leaves its input directory: follow or skip (default: refuse the job)",
+	},
+	{
+		Name: "encoding", set: setEncoding, Many: true, keyed: true,
+		Usage: "Convert the text of an input to UTF-8, given `NAME=ENCODING`, such as data=windows-1252 (repeatable)",
 	},
 	{
 		Name: "stdin", Usage: "Read stdin to its end, and pass it to the module's stdin (default: leave it unread)",

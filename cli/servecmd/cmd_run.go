@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/text/encoding"
 
 	"idlemesh/cli/internal/interrupt"
 	"idlemesh/cli/internal/lineedit"
@@ -22,6 +23,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/gpu/textfile"
 	"idlemesh/mesh/client"
 )
 
@@ -38,6 +40,7 @@ func (t Commands) RunCommand() *cli.Command {
 			&cli.Float64Flag{Name: "temperature", Value: 0.7, Usage: "Sampling temperature `T`; 0 is greedy"},
 			&cli.IntFlag{Name: "max-tokens", Usage: "Generate at most `N` tokens in each reply"},
 			&cli.Uint64Flag{Name: "seed", Usage: "Sample with the seed `N`", DefaultText: "random"},
+			encodingFlag("a text on stdin"),
 			traceFlag(),
 		}, replicaFlags()...),
 		Action: term.WithOperands(1, math.MaxInt, t.runModel),
@@ -51,7 +54,11 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 	if _, err := readReplicaFlags(c); err != nil {
 		return err
 	}
-	prompt, err := t.readPrompt(c.Context, args[1:])
+	encoding, err := readEncoding(c)
+	if err != nil {
+		return err
+	}
+	prompt, err := t.readPrompt(c.Context, args[1:], encoding)
 	if err != nil {
 		return err
 	}
@@ -90,7 +97,7 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 }
 
 // readPrompt joins the arguments and whatever is piped in. It returns "" if the user is to type the prompts.
-func (t Commands) readPrompt(ctx context.Context, args []string) (string, error) {
+func (t Commands) readPrompt(ctx context.Context, args []string, e encoding.Encoding) (string, error) {
 	prompt := strings.Join(args, " ")
 	if term.IsTerminal(t.In) {
 		return prompt, nil
@@ -107,7 +114,10 @@ func (t Commands) readPrompt(ctx context.Context, args []string) (string, error)
 	} else if err != nil {
 		return "", term.Usage("pipe in a shorter text", "run: standard input: %v", err)
 	}
-	switch prompt = strings.TrimSpace(prompt + "\n\n" + strings.TrimPrefix(string(piped), "\uFEFF")); {
+	if piped, err = textfile.Decode(piped, e); err != nil {
+		return "", term.Usage("", "run: standard input: %v", err)
+	}
+	switch prompt = strings.TrimSpace(prompt + "\n\n" + string(piped)); {
 	case prompt == "":
 		return "", term.Usage("pass one as an argument, or pipe one in", "run: there is no prompt")
 	case !utf8.ValidString(prompt):

@@ -6,6 +6,10 @@ import (
 	"io"
 	"os"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/htmlindex"
+	"golang.org/x/text/encoding/unicode"
+
 	"idlemesh/mesh/humanize"
 )
 
@@ -37,4 +41,17 @@ func ReadFileLimit(path string, most int64) ([]byte, error) {
 	}
 	defer f.Close()
 	return ReadAll(f, most)
+}
+
+// ParseEncoding returns the text encoding with a name of the WHATWG's list. It returns nil for UTF-8, whose decoder
+// would replace invalid bytes instead of refusing them.
+func ParseEncoding(name string) (encoding.Encoding, error) {
+	e, err := htmlindex.Get(name)
+	if err != nil {
+		return nil, fmt.Errorf("unknown encoding %q; use a name such as windows-1252, shift_jis or utf-16le", name)
+	}
+	if e == unicode.UTF8 {
+		return nil, nil
+	}
+	return e, nil
 }

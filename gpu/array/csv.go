@@ -13,8 +13,8 @@ type tableSource struct {
 	run   runner // is nil unless wide types are kept
 }
 
-func openTable(path string, contents *io.SectionReader, column string, run runner) tableSource {
-	return tableSource{path, table.Scan(contents, column), run}
+func openTable(path string, contents *io.SectionReader, selected pathSuffix, run runner) tableSource {
+	return tableSource{path, table.Scan(contents, selected.name, selected.headerRows), run}
 }
 
 func (s tableSource) shape() []int { return s.table.Shape }

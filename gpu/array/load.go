@@ -7,9 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 
 	"idlemesh/gpu/array/internal/npz"
+	"idlemesh/gpu/array/internal/table"
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/npy"
 )
@@ -18,7 +20,7 @@ const inSandbox = runtime.GOOS == "wasip1"
 
 // Load reads a .npy file, a .npz archive or a table of numbers such as a CSV file, which it tells apart by their
 // contents. A name after the path of the file selects an array of an archive or a column of a table: "/in/data/x" is
-// NumPy's np.load("/in/data")["x"].
+// NumPy's np.load("/in/data")["x"]. A table's path may end with ?header=N, which says how many rows its header has.
 //
 // Integers must fit in int32. If the file has 64 bits for them, so must every result, which otherwise fails. Floats of
 // 64 bits are rounded to 32, with a notice on standard error. Uncompressed float32 under /in goes straight to the
@@ -70,9 +72,25 @@ func load(path string, rows *span, run runner) (*Array, error) {
 	return a, a.Err()
 }
 
+// A pathSuffix is what a path says after the name of its file.
+type pathSuffix struct {
+	name       string // of an array or a column
+	headerRows int
+}
+
 // withFile calls use with the array at a path, and adds the path to its errors.
 func withFile(path string, run runner, use func(arrayFile)) {
-	filePath, name := splitPath(path)
+	selected := pathSuffix{headerRows: table.DetectHeader}
+	path, rows, hasHeader := strings.Cut(path, "?header=")
+	if hasHeader {
+		n, err := strconv.ParseUint(rows, 10, 8)
+		if err != nil {
+			abort.Errorf("%s: ?header=%s: expected the number of rows in the header, such as 0, 1 or 2", path, rows)
+		}
+		selected.headerRows = int(n)
+	}
+	var filePath string
+	filePath, selected.name = splitPath(path)
 	file, err := os.Open(filePath)
 	if inSandbox && errors.Is(err, fs.ErrNotExist) {
 		inputs, _ := filepath.Glob("/in/*")
@@ -80,7 +98,7 @@ func withFile(path string, run runner, use func(arrayFile)) {
 	}
 	abort.On(err)
 	defer file.Close()
-	if err := abort.Catch(func() { use(openFile(file, name, run)) }); err != nil {
+	if err := abort.Catch(func() { use(openFile(file, selected, run)) }); err != nil {
 		abort.Errorf("%s: %w", filePath, err)
 	}
 }
@@ -102,20 +120,23 @@ func splitPath(path string) (file, name string) {
 
 // openFile recognises a file by its contents as a .npz archive, a .npy file or a text table, and opens the array or
 // column with the given name.
-func openFile(file *os.File, name string, run runner) arrayFile {
+func openFile(file *os.File, selected pathSuffix, run runner) arrayFile {
 	stat, err := file.Stat()
 	abort.On(err)
 	if stat.IsDir() {
 		abort.Errorf("this is a directory; name a file in it")
 	}
 	contents := io.NewSectionReader(file, 0, stat.Size())
+	isArchive := npz.IsArchive(contents)
 	switch {
-	case npz.IsArchive(contents):
-		return openMember(file, npz.Open(contents, name), run)
-	case !npy.IsFile(contents):
-		return openTable(file.Name(), contents, name, run)
-	case name != "":
-		abort.Errorf("a .npy file holds one array, which has no name; remove %q from the path", "/"+name)
+	case !isArchive && !npy.IsFile(contents):
+		return openTable(file.Name(), contents, selected, run)
+	case selected.headerRows != table.DetectHeader:
+		abort.Errorf("only a table has a header; remove ?header= from the path")
+	case isArchive:
+		return openMember(file, npz.Open(contents, selected.name), run)
+	case selected.name != "":
+		abort.Errorf("a .npy file holds one array, which has no name; remove %q from the path", "/"+selected.name)
 	}
 	return openNPY(file, contents, run)
 }

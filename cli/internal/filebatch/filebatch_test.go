@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"golang.org/x/text/encoding/charmap"
 )
 
 func write(t *testing.T, name, content string) string {
@@ -23,22 +25,22 @@ func write(t *testing.T, name, content string) string {
 func TestReadTexts(t *testing.T) {
 	for _, tc := range []struct{ ext, column, content, want string }{
 		{"csv", "", "id,text\n1,\"a,\nb\"\n\n,\n2,5\" disk", "2=a,\nb;6=5\" disk;"},
-		{"CSV", "", "\uFEFFsep=;\r\nid; Text ;\r\n1;a, b;\r\n", "skipped 1;3=a, b;"},
+		{"CSV", "", "\uFEFFsep=;\r\nid; Text ;\r\n1;a, b;\r\n", "3=a, b;"},
 		{"tsv", "body", "a\tbody\r\tx\r", "2=x;"},
-		{"csv", "", "id,text\n1,\"open\n2,b\n3,c,d\n4\n5,\xe9\nid,text\n6,\"é\"", "2 bad;3=b;4 bad;5 bad;6 bad;7 bad;8=é;"},
+		{"csv", "", "id,text\n1,\"open\n2,b\n3,c,d\n4\n5,\nid,text\n6,\"é\"", "2 bad;3=b;4 bad;5 bad;6 bad;7 bad;8=é;"},
 		{"csv", "", "kind;body\ntext;a\n", `no column .*\["kind" "body"\].*`},
 		{"csv", "", "prompt,text\na,b\n", "both .*"},
 		{"csv", "", "", ".*start the file with a header"},
-		{"jsonl", "", "{\"text\":\"a\"}\n\"é\"\n{\n{\"text\":1}\n{}\n\"\xe9\"", "1=a;2=é;3 bad;4 bad;5 bad;6 bad;"},
+		{"jsonl", "", "{\"text\":\"a\"}\n\"é\"\n{\n{\"text\":1}\n{}", "1=a;2=é;3 bad;4 bad;5 bad;"},
 		{"txt", "", "\xff\xfe\xe9\x00\n\x00\n\x00b\x00", "1=é;3=b;"},
-		{"csv", "", "text\r\nCaf\xe9 \x80\r\n", "2=Café €;"},
-		{"csv", "", "text\n\x81\xe9\n", "2 bad;"},
+		{"csv", "", "text\r\nCaf\xe9 \x80\r\n", "line 2: the text is not UTF-8.*--encoding"},
+		{"csv", "", "Reviews, 2026\n\nid,n,text\n1,2,a\n", "skipped 1;4=a;"},
 		{"txt", "", "a\x00b\x00", ".*not text.*"},
 		{"txt", "text", "a", ".*no columns.*"},
 		{"xlsx", "", "PK", ".*pass a .csv.*"},
 	} {
 		var got strings.Builder
-		items, err := ReadTexts(write(t, "in."+tc.ext, tc.content), tc.column,
+		items, err := ReadTexts(write(t, "in."+tc.ext, tc.content), tc.column, nil,
 			func(label, text string) {
 				if label == "skipped" {
 					fmt.Fprintf(&got, "skipped %.1s;", text)
@@ -62,14 +64,14 @@ func TestReadTexts(t *testing.T) {
 
 func TestJSONArrayIsNamedWithItsConversion(t *testing.T) {
 	for _, content := range []string{`[{"text":"a"}]`, "[\n{\"text\":\"a\"}\n]\n"} {
-		items, err := ReadTexts(write(t, "in.jsonl", content), "", func(_, _ string) {})
+		items, err := ReadTexts(write(t, "in.jsonl", content), "", nil, func(_, _ string) {})
 		if err != nil || len(items) == 0 || !strings.Contains(fmt.Sprint(items[0].Err), "JSON array; write one value") {
 			t.Errorf("%q: got %v, %v", content, items, err)
 		}
 	}
 }
 
-func TestWhatIsLeftOutOrGuessedIsNamed(t *testing.T) {
+func TestWhatIsLeftOutIsNamed(t *testing.T) {
 	for _, tc := range []struct{ ext, content, want string }{
 		{"csv", "text\na\n", ""},
 		{"csv", "id;text;note\n1;a;\n2;b;c\n", `unused: .*: "id", "note" \(1 of 2 items\)`},
@@ -77,22 +79,26 @@ func TestWhatIsLeftOutOrGuessedIsNamed(t *testing.T) {
 		{"csv", "text,n\n\"open,\nb,\nclose\",\nd,\n", `merged: .*: 2-4;.*`},
 		{"csv", "text,a,b\n\"one\ntwo, three\"\n", ""},
 		{"csv", "text\n" + strings.Repeat("\"a\nb\"\n", maxMergedShown+2), `merged: .*, and 2 more;.*`},
-		{"csv", "text\nun caf\xe9\n", `encoding: .*Windows-1252; if "café" looks wrong.*`},
 	} {
 		got := ""
-		_, err := ReadTexts(write(t, "in."+tc.ext, tc.content), "", func(label, text string) { got += label + ": " + text })
+		_, err := ReadTexts(write(t, "in."+tc.ext, tc.content), "", nil,
+			func(label, text string) { got += label + ": " + text })
 		if err != nil || !regexp.MustCompile("^"+tc.want+"$").MatchString(got) {
 			t.Errorf("%q: got %q and %v, want %q", tc.content, got, err, tc.want)
 		}
 	}
 }
 
+func TestNamedEncodingIsUsed(t *testing.T) {
+	items, err := ReadTexts(write(t, "in.csv", "text\n\xcf\xf0\xe8\n"), "", charmap.Windows1251, func(_, _ string) {})
+	if err != nil || len(items) != 1 || items[0].Text != "При" {
+		t.Errorf("got %v, %v", items, err)
+	}
+}
+
 func FuzzTable(f *testing.F) {
 	f.Add("id,text\n1,\"a\n2,b\"\n3,\xe9")
 	f.Fuzz(func(t *testing.T, text string) {
-		if decoded, ok := fromWindows1252(text); ok {
-			text = decoded
-		}
 		items, _ := tableItems(strings.ReplaceAll(text, "\r", "\n"), "", func(string, string) {})
 		for _, item := range items {
 			if item.Err == nil && item.Text == "" {

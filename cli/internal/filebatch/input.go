@@ -14,12 +14,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"golang.org/x/text/encoding"
 
 	"idlemesh/gpu/model/lines"
+	"idlemesh/gpu/textfile"
 )
 
 // A Source says where an item comes from.
@@ -59,7 +58,7 @@ func IsTextFile(path string) bool {
 	return slices.Contains([]string{".csv", ".tsv", ".jsonl", ".ndjson", ".txt"}, strings.ToLower(filepath.Ext(path)))
 }
 
-// A Notice tells the user of something in a file that was left out or had to be guessed. The label is one word.
+// A Notice tells the user of something in a file that was left out. The label is one word.
 type Notice func(label, text string)
 
 // unusedKeys names the fields that are not sent to the model.
@@ -70,13 +69,13 @@ func (n Notice) unusedKeys(keys *lines.UnusedKeys) {
 }
 
 // ReadTexts returns the items of a CSV, TSV, JSONL or text file. The column names the field with the text, and may be
-// empty if that has a usual name.
-func ReadTexts(path, column string, notice Notice) ([]Item, error) {
+// empty if that has a usual name. The encoding may be nil.
+func ReadTexts(path, column string, e encoding.Encoding, notice Notice) ([]Item, error) {
 	ext := strings.ToLower(filepath.Ext(path))
 	if !IsTextFile(path) {
 		return nil, errors.New("this model reads texts; pass a .csv, .tsv, .jsonl or .txt file")
 	}
-	text, err := readText(path, notice)
+	text, err := readText(path, e)
 	switch {
 	case err != nil:
 		return nil, err
@@ -92,42 +91,28 @@ func ReadTexts(path, column string, notice Notice) ([]Item, error) {
 			continue
 		}
 		item := Item{Line: i + 1, Input: line, Text: line}
-		if ext != ".txt" && utf8.ValidString(line) {
+		if ext != ".txt" {
 			if item.Text, item.Err = jsonText(line, column, &unused); item.Err == nil {
 				item.Input = json.RawMessage(line)
 			}
 		}
-		items = append(items, item.checked(line))
+		items = append(items, item.checked())
 	}
 	notice.unusedKeys(&unused)
 	return items, nil
 }
 
-// readText returns a file's text with Unix line ends. A byte order mark selects UTF-16.
-func readText(path string, notice Notice) (string, error) {
+func readText(path string, e encoding.Encoding) (string, error) {
 	b, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
+	if err == nil {
+		b, err = textfile.Decode(b, e)
 	}
-	text, _, err := transform.String(unicode.BOMOverride(transform.Nop), string(b))
-	if err != nil || strings.Contains(text, "\x00") {
-		return "", errors.New("the file is not text; save it as UTF-8")
-	}
-	if decoded, ok := fromWindows1252(text); ok && len(text) == len(b) { // A file with a mark has named its encoding.
-		text = decoded
-		notice("encoding", fmt.Sprintf("the file is not UTF-8, so it was read as Windows-1252; "+
-			"if %.40q looks wrong, save it as UTF-8", firstNonASCIIWord(text)))
-	}
-	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), nil
+	return string(b), err
 }
 
-// checked sets the error of an item that was read from the given bytes, if its text is unusable.
-func (it Item) checked(raw string) Item {
-	switch {
-	case it.Err != nil:
-	case !utf8.ValidString(raw):
-		it.Err = errors.New("it is not UTF-8; save the file in that encoding")
-	case strings.TrimSpace(it.Text) == "":
+// checked sets the error of an item without a text.
+func (it Item) checked() Item {
+	if it.Err == nil && strings.TrimSpace(it.Text) == "" {
 		it.Err = errors.New("the text is empty")
 	}
 	return it

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"idlemesh/gpu/textfile"
 )
 
 func TestEach(t *testing.T) {
@@ -19,9 +21,9 @@ func TestEach(t *testing.T) {
 		"1234567\r\n":                    "1234567|",
 		"a\r\n12345678\n":                "a|line 2 has 8 bytes or more; shorten it",
 		"1234567890":                     "line 1 has 8 bytes or more; shorten it",
-		"a\r\n\r\ncaf\xe9":               "a|line 3: " + errEncoding.Error(),
-		"a\x00b\x00":                     "line 1: " + errEncoding.Error(),
-		"\xff\xfea\x00b":                 "line 1: " + errEncoding.Error(),
+		"a\r\n\r\ncaf\xe9":               "a|line 3: " + textfile.ErrEncoding.Error(),
+		"a\nb\x00":                       "a|line 2: " + textfile.ErrBinary.Error(),
+		"\xff\xfea\x00b":                 "a\ufffd|",
 	} {
 		for _, r := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
 			got := ""
@@ -37,7 +39,7 @@ func TestEach(t *testing.T) {
 
 func TestPlain(t *testing.T) {
 	for _, text := range []string{
-		"a\n\nb\n", "\ufeffa\r\n\r\nb\r\n", "a\r\rb", "\xff\xfea\x00\n\x00\n\x00b\x00\n\x00",
+		"a\n\nb\n", "\ufeffa\r\n\r\nb\r\n", "a\r\rb\r", "\xff\xfea\x00\n\x00\n\x00b\x00\n\x00",
 	} {
 		if got := string(Plain([]byte(text))); got != "a\n\nb\n" {
 			t.Errorf("%q: %q", text, got)

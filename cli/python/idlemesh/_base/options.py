@@ -53,6 +53,7 @@ class JobOptions(TypedDict, total=False):
 class SubmitOptions(JobOptions, total=False):
     """The options of a job that runs any module."""
 
+    encoding: Mapping[str, str]
     hidden: bool
     links: Literal["follow", "skip"]
     shards: int

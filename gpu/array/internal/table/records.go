@@ -1,97 +1,65 @@
 package table
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/csv"
 	"errors"
 	"io"
-	"math"
 	"slices"
 	"strings"
 
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/textfile"
 )
-
-// maxRowSize limits the bytes of a row, so that a quote that is never closed cannot fill the memory.
-const maxRowSize = 16 << 20
 
 // A recordReader splits a file into rows of cells.
 type recordReader struct {
-	csv       *csv.Reader
-	text      *bufio.Reader // csv reads from it too, and has no buffer of its own
-	limit     io.LimitedReader
+	*textfile.Table
 	plain     plainParser
-	separator rune
-	skipped   int // the number of lines so far that csv has not read
-	comments  int // before the first row
+	width     int // of the rows at the start of the file
 	line      int // of the last row
 	wholeSize int // the bytes of the whole lines that parse may read, or zero if they have not been counted
-
-	emptyRows  tally // rows that have separators or quotes, but no values
-	blankLines tally // between two rows
 }
 
-// A tally counts something, and keeps the line on which it first occurs.
-type tally struct{ count, line int }
-
-func (t *tally) add(count, line int) {
-	if t.count == 0 {
-		t.line = line
-	}
-	t.count += count
-}
-
-// newRecordReader opens a file as text, skips its preamble, and detects its separator unless the preamble names one.
+// newRecordReader opens a file as a table, and reads up to its header or its first row.
 func newRecordReader(file *io.SectionReader) *recordReader {
-	r := &recordReader{}
-	r.limit = io.LimitedReader{R: openText(file), N: math.MaxInt64}
-	r.text = bufio.NewReaderSize(&r.limit, bufferSize)
-	r.skipPreamble(r.text)
-	if r.separator == 0 {
-		r.separator = detectSeparator(peek(r.text, bufferSize))
+	table, err := textfile.OpenTable(textfile.NewReader(io.NewSectionReader(file, 0, file.Size()), nil))
+	check(err)
+	if table.Separator == 0 {
+		table.Separator = detectSeparator(table.Sample())
 	}
-	r.csv = csv.NewReader(r.text)
-	r.csv.Comma = r.separator
-	r.csv.FieldsPerRecord = -1
-	r.csv.ReuseRecord = true
-	r.csv.TrimLeadingSpace = r.separator != '\t' // Trimming tabs would swallow an empty cell.
+	r := &recordReader{Table: table}
+	rows := table.Preview(table.Separator, 2*textfile.MaxTitleRows)
+	for _, row := range rows {
+		r.width = max(r.width, len(row.Filled()))
+	}
+	for range r.countTitles(rows) {
+		_, err := table.Next()
+		check(err)
+	}
 	return r
 }
 
-// peek returns the next n bytes, or fewer at the end of the text.
-func peek(text *bufio.Reader, n int) string {
-	data, err := text.Peek(n)
-	if err != io.EOF {
-		abort.On(err)
+func check(err error) {
+	if errors.Is(err, textfile.ErrBinary) {
+		abort.Errorf("this is neither a .npy file, a .npz archive nor text; unpack it if it is compressed, " +
+			"or write it with numpy.save or as CSV")
 	}
-	return string(data)
+	abort.On(err)
 }
 
-// separators lists the separators in order of precedence. Commas and spaces come last, because cells can contain them.
-const separators = "\t;|, "
-
-// skipPreamble reads the comments that numpy.savetxt writes, and the line with which Excel names the separator.
-func (r *recordReader) skipPreamble(text *bufio.Reader) {
-	for ; ; r.skipped++ {
-		start := peek(text, len("sep=;\n"))
-		separator, isDeclared := strings.CutPrefix(strings.TrimSuffix(start, "\n"), "sep=")
-		switch {
-		case isDeclared && len(separator) == 1 && strings.Contains(separators, separator):
-			r.separator = rune(separator[0])
-		case strings.HasPrefix(start, "# "), strings.HasPrefix(start, "#\n"):
-			r.comments++
-		case !strings.HasPrefix(start, "\n"):
-			return
-		}
-		_, err := text.ReadSlice('\n')
-		for err == bufio.ErrBufferFull {
-			_, err = text.ReadSlice('\n')
-		}
-		if err != io.EOF {
-			abort.On(err)
-		}
+// countTitles returns how many of the first rows are above the table. Those start with text, and are narrower than the
+// table. They must be followed by a header, unless they have only one cell, because they could be a damaged header.
+func (r *recordReader) countTitles(rows []textfile.Row) (n int) {
+	isText := func(cell string) bool { return cell != "" && !looksLikeValue(cell) }
+	for n < min(len(rows), textfile.MaxTitleRows) && len(rows[n].Filled()) < r.width &&
+		slices.ContainsFunc(rows[n].Cells, isText) && !looksLikeValue(rows[n].Cells[0]) {
+		n++
 	}
+	hasHeader := n < len(rows) && slices.ContainsFunc(rows[n].Cells, isText)
+	if !hasHeader && n > 0 && len(rows[n-1].Filled()) > 1 {
+		return n - 1
+	}
+	return n
 }
 
 // detectSeparator returns the separator that most lines of a sample have outside quotes.
@@ -104,7 +72,7 @@ func detectSeparator(sample string) rune {
 		unquoted.WriteString(part)
 	}
 	lines := slices.DeleteFunc(strings.Split(unquoted.String(), "\n"), isBlank)
-	for _, separator := range separators {
+	for _, separator := range textfile.Separators {
 		found := 0
 		for _, line := range lines {
 			if strings.ContainsRune(strings.Trim(line, " "), separator) {
@@ -120,65 +88,44 @@ func detectSeparator(sample string) rune {
 
 func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
 
-// next returns the cells of the next row that has a value, or nil at the end. They are valid until the next call.
+// next returns the cells of the next row that has a value, or nil at the end.
 func (r *recordReader) next() []string {
 	r.wholeSize = 0
 	for {
-		r.limit.N = maxRowSize
-		cells, err := r.csv.Read()
-		if r.limit.N == 0 {
-			abort.Errorf("the row after line %d is longer than %d MiB; close its quotes, or write the array with numpy.save",
-				r.line, maxRowSize>>20)
-		}
+		row, err := r.Next()
 		if err == io.EOF {
 			return nil
 		}
-		if syntax, ok := errors.AsType[*csv.ParseError](err); ok {
-			abort.Errorf("line %d: %v; put quotes around whole cells only", r.skipped+syntax.StartLine, syntax.Err)
+		check(err)
+		if row.Err != nil {
+			abort.Errorf("line %d: %v", row.Line, row.Err)
 		}
-		abort.On(err)
-		line, _ := r.csv.FieldPos(0)
-		line += r.skipped
-		if r.line > 0 {
-			r.blankLines.add(line-r.line-1, r.line+1)
+		if len(row.Filled()) > 0 || r.width == 1 {
+			r.line = row.Line
+			return row.Cells
 		}
-		r.line = line
-		for i, cell := range cells {
-			cells[i] = strings.TrimSpace(cell)
-		}
-		if filledLen(cells) > 0 {
-			return cells
-		}
-		r.emptyRows.add(1, line)
 	}
 }
 
 // nextPlain returns the values of the next row if it is plain, which means that it has only unquoted numbers, and is
 // already in the buffer. Otherwise it consumes nothing and returns nil, and the caller must use next.
 func (r *recordReader) nextPlain() []float64 {
-	buffered, _ := r.text.Peek(r.text.Buffered())
+	buffered := r.Buffered()
 	if r.wholeSize == 0 {
 		r.wholeSize = bytes.LastIndexByte(buffered[:max(0, len(buffered)-wordSize)], '\n') + 1
 	}
 	if r.wholeSize == 0 {
 		return nil
 	}
-	size := r.plain.parse(buffered, byte(r.separator))
+	size := r.plain.parse(buffered, byte(r.Separator))
 	if size == 0 {
 		return nil
 	}
-	_, _ = r.text.Discard(size) // The bytes are in the buffer.
+	r.SkipLine(size)
 	r.wholeSize -= size
-	r.skipped++
-	r.line++
+	r.line = r.Line
 	return r.plain.values
 }
 
 // filledLen returns the number of cells without the empty ones at the end.
-func filledLen(cells []string) int {
-	n := len(cells)
-	for n > 0 && cells[n-1] == "" {
-		n--
-	}
-	return n
-}
+func filledLen(cells []string) int { return len(textfile.Row{Cells: cells}.Filled()) }

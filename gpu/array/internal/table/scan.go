@@ -34,22 +34,54 @@ type scanner struct {
 
 type rowLength struct{ cells, line int }
 
+// A tally counts something, and keeps the line on which it first occurs.
+type tally struct{ count, line int }
+
+func (t *tally) add(count, line int) {
+	if t.count == 0 {
+		t.line = line
+	}
+	t.count += count
+}
+
 type column struct {
 	hasDecimals          bool
 	missing              tally
 	inexact32, inexact64 example
 }
 
-// Scan checks a file. If name is not empty, the first row is the header, and only the column with that name is read.
-func Scan(file *io.SectionReader, name string) *Table {
+// DetectHeader lets Scan decide whether the first row is a header.
+const DetectHeader = -1
+
+// Scan checks a file that has some rows of header, the first of which names the columns. If name is not empty, only the
+// column with that name is read.
+func Scan(file *io.SectionReader, name string, headerRows int) *Table {
 	s := scanner{Table: &Table{file: file}, records: newRecordReader(file), isNamed: name != ""}
 	s.shortest.cells = math.MaxInt
 	s.records.plain.onlyChecks = true
 	cells := s.records.next()
-	if cells != nil && (s.isNamed || s.isHeader(cells)) {
-		s.readHeader(cells, name)
+	s.headerRows = headerRows
+	if headerRows == DetectHeader {
+		s.headerRows = 0
+		if cells != nil && (s.isNamed || s.isHeader(cells)) {
+			s.headerRows = 1
+		}
+	}
+	if s.isNamed && s.headerRows == 0 && cells != nil {
+		abort.Errorf("a table without a header has no column %q", name)
+	}
+	for i := 0; i < s.headerRows && cells != nil; i++ {
+		if i == 0 {
+			s.readHeader(cells, name)
+		}
 		cells = s.records.next()
 	}
+	if headerRows == DetectHeader && s.headerRows == 1 && cells != nil && !slices.ContainsFunc(cells, looksLikeValue) &&
+		filledLen(cells) > 0 && !slices.ContainsFunc(cells[:filledLen(cells)], isMissingWord) {
+		abort.Errorf("line %d has no number, so it may be a second header, such as a row of units, or a damaged row; "+
+			"add ?header=2 to the path to skip it, or correct it", s.records.line)
+	}
+	firstLine, startsWithZero := s.records.line, slices.Equal(cells, []string{"0"})
 	for ; cells != nil; cells = s.records.next() {
 		s.addRow(cells)
 		if len(cells) == s.widest.cells && len(cells) <= len(s.columns) {
@@ -58,6 +90,9 @@ func Scan(file *io.SectionReader, name string) *Table {
 	}
 	if s.rows == 0 {
 		abort.Errorf("the file has no rows of numbers; write it with numpy.save or as CSV")
+	}
+	if headerRows == DetectHeader && s.headerRows == 0 && startsWithZero && s.columns[0].hasDecimals {
+		refuseCounting(firstLine)
 	}
 	s.checkDecimalMark()
 	s.finish()
@@ -71,25 +106,46 @@ func (s *scanner) noticef(format string, args ...any) {
 // isHeader reports whether the first row names the columns.
 func (s *scanner) isHeader(cells []string) bool {
 	cells = cells[:filledLen(cells)]
+	if len(cells) == 0 {
+		return false
+	}
 	if cells[0] == "" && countsUp(cells[1:]) {
 		return true
 	}
 	hasText, hasNumbers := false, false
 	for _, cell := range cells {
 		kind, _ := parseCell(cell)
-		// A cell such as "5%" or "1,234.5" is a value that cannot be read, and must not be skipped as a name.
-		isValue := kind != text || strings.ContainsAny(cell, "0123456789") && !strings.ContainsFunc(cell, unicode.IsLetter)
-		hasText = hasText || !isValue
-		hasNumbers = hasNumbers || isValue && kind != missing
+		hasText = hasText || kind != missing && !looksLikeValue(cell)
+		hasNumbers = hasNumbers || looksLikeValue(cell)
 	}
 	switch {
 	case hasNumbers && (hasText || cells[0] == ""):
-		abort.Errorf("line %d has both numbers and text or an empty first cell, so it may be a header or a row; begin "+
-			"the file with a header in which every name has a letter", s.records.line)
+		abort.Errorf("line %d has both numbers and text or an empty first cell, so it may be a header or a row; "+
+			headerChoice, s.records.line)
 	case len(cells) > 1 && countsUp(cells):
-		s.noticef("begins with the row 0, 1, ..., which is read as data; if pandas wrote it, pass header=False to to_csv")
+		refuseCounting(s.records.line)
 	}
 	return hasText
+}
+
+const headerChoice = "add ?header=1 to the path if it is a header, or ?header=0 if it is data"
+
+func refuseCounting(line int) {
+	abort.Errorf("line %d counts from 0, so it may be a row or the header that pandas writes; "+headerChoice, line)
+}
+
+// looksLikeValue reports whether a cell is a number. One such as "5%" or "1,234.5" counts too: it cannot be read, but
+// must not be skipped as a name.
+func looksLikeValue(cell string) bool {
+	kind, _ := parseCell(cell)
+	hasDigits := strings.ContainsAny(cell, "0123456789")
+	return kind != missing && (kind != text || hasDigits && !strings.ContainsFunc(cell, unicode.IsLetter))
+}
+
+// isMissingWord reports whether a cell spells out a missing value, which a row of data may consist of.
+func isMissingWord(cell string) bool {
+	kind, _ := parseCell(cell)
+	return kind == missing && cell != ""
 }
 
 // countsUp reports whether the cells are 0, 1 and so on, which are the names that pandas gives to columns by default.
@@ -106,7 +162,6 @@ func countsUp(cells []string) bool {
 // a first column without a name, which pandas writes for its index.
 func (s *scanner) readHeader(cells []string, name string) {
 	const maxListed = 20
-	s.hasHeader = true
 	s.header = slices.Clone(cells[:filledLen(cells)])
 	s.widest = rowLength{len(s.header), s.records.line}
 	listed := s.header[:min(len(s.header), maxListed)]
@@ -132,7 +187,7 @@ func (s *scanner) addRow(cells []string) {
 		s.shortest = rowLength{len(cells), line}
 	}
 	if filled := filledLen(cells); filled > s.widest.cells {
-		if s.hasHeader {
+		if s.headerRows > 0 {
 			s.refuseLengths(s.widest, rowLength{filled, line})
 		}
 		s.widest = rowLength{filled, line}
@@ -156,7 +211,7 @@ func (s *scanner) addRow(cells []string) {
 func (s *scanner) addPlainRows(width int) {
 	plain := &s.records.plain
 	plain.resize(width)
-	knowsMark := s.point.line > 0 && (s.isMarkCertain || s.records.separator != ';')
+	knowsMark := s.point.line > 0 && (s.isMarkCertain || s.records.Separator != ';')
 	for i, c := range s.columns[:width] {
 		plain.allowed[i] = 0
 		if c.hasDecimals && knowsMark {
@@ -176,7 +231,7 @@ func (s *scanner) addPlainRows(width int) {
 
 func (s *scanner) refuseLengths(short, long rowLength) {
 	abort.Errorf("line %d has %d cells, but line %d has %d, with %q as the separator; give all rows the same length, "+
-		"and remove titles and notes", short.line, short.cells, long.line, long.cells, s.records.separator)
+		"and remove notes", short.line, short.cells, long.line, long.cells, s.records.Separator)
 }
 
 // addCell refuses a cell that is not a number. Otherwise it records in the cell's column whether the value is missing,
@@ -240,7 +295,7 @@ func (s *scanner) checkDecimalMark() {
 			s.point, s.comma)
 	}
 	suspect := s.comma
-	if s.records.separator == ';' {
+	if s.records.Separator == ';' {
 		suspect = cmp.Or(s.comma, s.point)
 	}
 	if suspect.line > 0 && !s.isMarkCertain {
@@ -251,7 +306,7 @@ func (s *scanner) checkDecimalMark() {
 
 // finish derives the shape, the type and the notices from all rows.
 func (s *scanner) finish() {
-	s.width = s.widest.cells
+	s.width = max(s.widest.cells, 1)
 	s.end = s.width
 	s.Shape = []int{s.rows, s.end - s.start}
 	if s.isNamed {
@@ -271,18 +326,7 @@ func (s *scanner) finish() {
 			s.floats.inexact64 = cmp.Or(s.floats.inexact64, c.inexact64)
 		}
 	}
-	s.noticeTally(absent, "missing values, which become NaN")
-	s.noticeTally(s.records.emptyRows, "rows without values, which are skipped")
-	if s.widest.cells == 1 { // In a single column, a blank line may stand for a missing value.
-		s.noticeTally(s.records.blankLines, "blank lines, which are skipped")
-	}
-	if s.records.comments > 0 {
-		s.noticef("begins with comments, which are skipped: %d", s.records.comments)
-	}
-}
-
-func (s *scanner) noticeTally(t tally, what string) {
-	if t.count > 0 {
-		s.noticef("has %s: %d, the first on line %d", what, t.count, t.line)
+	if absent.count > 0 {
+		s.noticef("has missing values, which become NaN: %d, the first on line %d", absent.count, absent.line)
 	}
 }

@@ -28,7 +28,7 @@ type Table struct {
 	Notices []string
 
 	file       *io.SectionReader
-	hasHeader  bool
+	headerRows int
 	start, end int // the range of columns that is read
 	width      int // of the file
 	floats     floatLimits
@@ -87,7 +87,7 @@ func (t *Table) readCells[T int64 | float64](start int, dst []T, parse func(cell
 func (t *Table) rewind() {
 	t.records = newRecordReader(t.file)
 	t.rowEnd = 0
-	if t.hasHeader {
+	for range t.headerRows {
 		t.records.next()
 	}
 	t.records.plain.resize(t.width)

@@ -11,12 +11,18 @@ import (
 	"unicode/utf16"
 
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/textfile"
 )
 
-// describe returns a file's shape, cells and notices, or its error.
+// describe returns a file's shape, cells and notices, or its error. The column may end with ? and the header's rows.
 func describe(file, column string) (description string) {
 	err := abort.Catch(func() {
-		t := Scan(io.NewSectionReader(strings.NewReader(file), 0, int64(len(file))), column)
+		column, rows, hasRows := strings.Cut(column, "?")
+		headerRows := DetectHeader
+		if hasRows {
+			headerRows = int(rows[0] - '0')
+		}
+		t := Scan(io.NewSectionReader(strings.NewReader(file), 0, int64(len(file))), column, headerRows)
 		n := t.Shape[0] * (t.end - t.start)
 		if t.IsInteger {
 			cells := make([]int64, n)
@@ -44,7 +50,8 @@ func variants() []string {
 		"1.5,2\n-3,4\n", "1.5,2\r\n-3,4", "1.5,2\r-3,4\r", "\ufeff1.5,2\n-3,4\n", "a,b\n1.5,2\n-3,4\n",
 		"1.5\t2\n-3\t4\n", "1.5|2\n-3|4\n", "a;b\n1,5;2\n-3;4\n", "sep=;\n1,5;2\n-3;4\n", "\"1,5\",2\n-3,\"4\"\n",
 		"\n1.5,2\n\n,\n-3,4\n \n", "a,b,\n1.5,2,\n-3,4,\n", "1.5,2,,\n-3,4\n", ",a,b\n0,1.5,2\n1,-3,4\n",
-		",0,1\nx,1.5,2\ny,-3,4\n", "# a b\n 1.5e+00   2 \n-3 4\n", " 1.5 , 2\n-3, +4\n", "\"a;\nb\",\xe9\n1.5,2\n-3,4\n",
+		",0,1\nx,1.5,2\ny,-3,4\n", "# a b\n 1.5e+00   2 \n-3 4\n", " 1.5 , 2\n-3, +4\n", "\"a;\nb\",é\n1.5,2\n-3,4\n",
+		"Sales\n\na,b\n1.5,2\n-3,4\n", "Sales 2026;\nsecond line;\n;\na;b\n1,5;2\n-3;4\n", "Sales\n1.5,2\n-3,4\n",
 		inUTF16(binary.LittleEndian, "a😀\tb\r\n1.5\t2\r\n-3\t4\r\n"), inUTF16(binary.BigEndian, "1.5,2\n-3,4"),
 	}
 }
@@ -61,10 +68,20 @@ func TestNoticesAndErrors(t *testing.T) {
 	for _, test := range []struct{ file, column, want string }{
 		{"9007199254740993,1\n", "", "[1 2] int [9007199254740993 1]"},
 		{"1\t\t3\n#N/A\t5\t\n", "", "[1 NaN 3 NaN 5 NaN] [has missing values, which become NaN: 3, the first on line 1"},
-		{"1\n\n2\n", "", "blank lines, which are skipped: 1, the first on line 2"},
-		{"1,2\n,\n", "", "rows without values"},
+		{"1\n\n2\n", "", "[2 1] int [1 2] []"},
+		{"x\n1\n\"\"\n2\n", "", "[3 1] [1 NaN 2]"},
+		{"1,2\n,\n\"\"\n", "", "[1 2] int [1 2] []"},
+		{"a,\xe9\n1,2\n", "", "line 1: the text is not UTF-8"},
+		{"a,b\nm,kg\n1,2\n", "", "line 2 has no number, so it may be a second header"},
+		{"a,b\nm,kg\n1,2\n", "b?2", "[1] int [2]"},
+		{"a,b\nNA,NA\n1,2\n", "", "[2 2] [NaN NaN 1 2]"},
+		{"Sales, 2026\na,b,c\n1,2,3\n", "", "[1 3] int [1 2 3]"},
+		{"a,b\n1,2,3\n", "", "line 1 has 2 cells, but line 2 has 3"},
 		{",a\n7,1\n", "", "skipped as an index"},
-		{"0,1\n5,6\n", "", "header=False"},
+		{"0,1\n5,6\n", "", "line 1 counts from 0, so it may be a row or the header"},
+		{"0\n5.5\n", "", "line 1 counts from 0"},
+		{"0,1\n5,6\n", "?0", "[2 2] int [0 1 5 6]"},
+		{"0,1\n5,6\n", "?1", "[1 2] int [5 6]"},
 		{"0.123456789\n", "", "rounded to float32"},
 		{"who,time,x\nAda,1700000001,0.5\n", "time", "[1] int [1700000001]"},
 		{"a,b\n1,2\n", "c", `one column "c", but begins with ["a" "b"]`},
@@ -78,12 +95,11 @@ func TestNoticesAndErrors(t *testing.T) {
 		{"1\n0x10p0\n", "", "is not a number"},
 		{"id,2020\n1,2\n", "", "may be a header or a row"},
 		{"1,2\n3\n4,5\n", "", "line 2 has 1 cells, but line 1 has 2"},
-		{"Title\n1,2\n3,4\n", "", "line 1 has 1 cells, but line 2 has 2"},
 		{"1,234;5\n", "", "thousands separator"},
 		{"1.234;5\n", "", "thousands separator"},
 		{"1.234;5,5\n", "", "one decimal mark"},
-		{"1,2\n3,\"4\n5,6\n", "", "line 2: extraneous or missing"},
-		{"1\n\"" + strings.Repeat("1", maxRowSize+bufferSize), "", "after line 1 is longer than 16 MiB"},
+		{"1,2\n3,\"4\n5,6\n", "", "line 2: its quotes do not match"},
+		{"1\n\"" + strings.Repeat("1", textfile.MaxRowSize), "", "on line 2 is longer than 16 MiB"},
 		{"a,b\n", "", "no rows"},
 		{"", "", "no rows"},
 		{"\x1f\x8b\x08\x00", "", "unpack it"},

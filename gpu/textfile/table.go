@@ -1,0 +1,216 @@
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+const (
+	// MaxRowSize limits the bytes of a row, so that a quote that is never closed cannot fill the memory.
+	MaxRowSize = 16 << 20
+	// MaxTitleRows limits the rows above a table's header.
+	MaxTitleRows = 10
+	// Separators lists the separators in order of precedence. Commas and spaces come last, because cells contain them.
+	Separators = "\t;|, "
+)
+
+// ErrQuotes is the error of a row whose quotes do not match.
+var ErrQuotes = errors.New(`its quotes do not match; write a quote inside a quoted cell as ""`)
+
+// A Table reads the rows of a CSV file, with any of the Separators, in memory that does not grow with their number.
+type Table struct {
+	// Separator is zero until the caller has chosen one, unless the file names it as Excel does.
+	Separator rune
+	// Line is the number of lines that have been read.
+	Line int
+
+	text   *bufio.Reader
+	unread []string // lines that followed a malformed row, the next one last
+}
+
+// A Row has cells without surrounding space. A malformed row has an error instead.
+type Row struct {
+	Line  int // on which the row starts
+	Raw   string
+	Cells []string
+	Err   error
+}
+
+// Filled returns the cells without the empty ones at the end.
+func (r Row) Filled() []string {
+	n := len(r.Cells)
+	for n > 0 && r.Cells[n-1] == "" {
+		n--
+	}
+	return r.Cells[:n]
+}
+
+// OpenTable reads a text from NewReader up to its first row. It passes blank lines, the comments that numpy.savetxt
+// writes, and the line with which Excel names the separator.
+func OpenTable(text io.Reader) (*Table, error) {
+	t := &Table{text: bufio.NewReaderSize(text, bufferSize)}
+	for {
+		start, _ := t.text.Peek(len("sep=;\n")) // Reading the line reports an error.
+		separator, isDeclared := bytes.CutPrefix(bytes.TrimSuffix(start, []byte("\n")), []byte("sep="))
+		switch {
+		case isDeclared && len(separator) == 1 && strings.Contains(Separators, string(separator)):
+			t.Separator = rune(separator[0])
+		case !bytes.HasPrefix(start, []byte("# ")) && !bytes.HasPrefix(start, []byte("#\n")) &&
+			!bytes.HasPrefix(start, []byte("\n")):
+			return t, nil
+		}
+		if _, err := t.readLine(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// Sample returns the whole lines at the start of the unread text, or a part of the first if that is very long.
+func (t *Table) Sample() string {
+	sample, err := t.text.Peek(bufferSize) // Next reports an error when it gets there.
+	if end := bytes.LastIndexByte(sample, '\n'); err == nil && end >= 0 {
+		sample = sample[:end+1]
+	}
+	return string(sample)
+}
+
+// Preview returns the first rows as they would be with a separator, and leaves them unread.
+func (t *Table) Preview(separator rune, n int) (rows []Row) {
+	trial := Table{Separator: separator, Line: t.Line, text: bufio.NewReader(strings.NewReader(t.Sample()))}
+	for len(rows) < n {
+		r, err := trial.Next()
+		if err != nil {
+			break
+		}
+		rows = append(rows, r)
+	}
+	return rows
+}
+
+// Next returns the next row that is not blank, or io.EOF. A row is blank if it has only empty cells, unless it is the
+// "" that stands for a missing value in a single column. After a malformed row, Next continues on the following line,
+// so that an unclosed quote does not swallow the rest of the file.
+func (t *Table) Next() (Row, error) {
+	for {
+		first, err := t.readLine()
+		if err != nil {
+			return Row{}, err
+		}
+		r := Row{Line: t.Line, Raw: first}
+		if strings.Contains(first, `"`) {
+			err = t.parseQuoted(&r)
+		} else if t.Separator == ' ' {
+			r.Cells = strings.Fields(first)
+		} else {
+			r.Cells = strings.Split(first, string(t.Separator))
+		}
+		for i, cell := range r.Cells {
+			r.Cells[i] = strings.TrimSpace(cell)
+		}
+		if err != nil || r.Err != nil || len(r.Filled()) > 0 || strings.TrimSpace(r.Raw) == `""` {
+			return r, err
+		}
+	}
+}
+
+// parseQuoted reads the further lines of a row whose first line has a quote, and sets its cells or its error.
+func (t *Table) parseQuoted(r *Row) error {
+	var err error
+	r.Cells, err = t.split(r.Raw, false)
+	if errors.Is(err, csv.ErrBareQuote) { // A quote inside an unquoted cell is only text.
+		r.Cells, err = t.split(r.Raw, true)
+	}
+	if err == nil {
+		return nil
+	}
+	lines, size, quotes := []string{r.Raw}, len(r.Raw), strings.Count(r.Raw, `"`)
+	for quotes%2 == 1 {
+		line, err := t.readLine()
+		if err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+		lines = append(lines, line)
+		size += len(line)
+		quotes += strings.Count(line, `"`)
+		if size > MaxRowSize {
+			return errLongRow(r.Line)
+		}
+	}
+	whole := strings.Join(lines, "")
+	if r.Cells, err = t.split(whole, false); err == nil {
+		r.Raw = whole
+		return nil
+	}
+	r.Cells, r.Err = nil, ErrQuotes
+	for _, line := range slices.Backward(lines[1:]) {
+		t.unread = append(t.unread, line)
+	}
+	t.Line = r.Line
+	return nil
+}
+
+func (t *Table) split(row string, lazyQuotes bool) ([]string, error) {
+	const leastBuffer = 16 // csv would otherwise allocate 4 KiB for each row.
+	r := csv.NewReader(bufio.NewReaderSize(strings.NewReader(row), leastBuffer))
+	r.Comma, r.LazyQuotes = t.Separator, lazyQuotes
+	r.TrimLeadingSpace = t.Separator != '\t' // Trimming tabs would swallow an empty cell.
+	return r.Read()
+}
+
+func errLongRow(line int) error {
+	return fmt.Errorf("the row on line %d is longer than %d MiB; close its quotes", line, MaxRowSize>>20)
+}
+
+// readLine returns the next line with its line feed, or io.EOF.
+func (t *Table) readLine() (string, error) {
+	if n := len(t.unread); n > 0 {
+		line := t.unread[n-1]
+		t.unread = t.unread[:n-1]
+		t.Line++
+		return line, nil
+	}
+	var line strings.Builder
+	err := bufio.ErrBufferFull
+	for err == bufio.ErrBufferFull {
+		var part []byte
+		part, err = t.text.ReadSlice('\n')
+		line.Write(part)
+		if line.Len() > MaxRowSize {
+			return "", errLongRow(t.Line + 1)
+		}
+	}
+	switch {
+	case err == io.EOF && line.Len() == 0:
+		return "", io.EOF
+	case err != nil && err != io.EOF:
+		return "", fmt.Errorf("line %d: %w", t.Line+1, err)
+	case !utf8.ValidString(line.String()):
+		return "", fmt.Errorf("line %d: %w", t.Line+1, ErrEncoding)
+	}
+	t.Line++
+	return line.String(), nil
+}
+
+// Buffered returns unread text that is already in memory, for a caller with a faster parser for some lines.
+func (t *Table) Buffered() []byte {
+	if len(t.unread) > 0 {
+		return nil
+	}
+	buffered, _ := t.text.Peek(t.text.Buffered())
+	return buffered
+}
+
+// SkipLine passes the first line of Buffered, which has the given size.
+func (t *Table) SkipLine(size int) {
+	_, _ = t.text.Discard(size) // The bytes are in the buffer.
+	t.Line++
+}

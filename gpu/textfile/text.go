@@ -1,0 +1,98 @@
+// Package textfile reads texts and tables as people save them, on the host and in modules.
+//
+// A text is in UTF-8, unless a byte order mark or the caller names another encoding. Nothing is guessed. Lines may end
+// with LF, CRLF or CR. Readers are not safe for concurrent use.
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+const bufferSize = 64 << 10
+
+var (
+	// ErrEncoding is the error for bytes that are not UTF-8.
+	ErrEncoding = errors.New("the text is not UTF-8; save it as that, or name its encoding with --encoding")
+	// ErrBinary is the error for a zero byte, which no text has.
+	ErrBinary = errors.New("this is not text; unpack it if it is compressed, or name its encoding with --encoding")
+)
+
+// NewReader returns a text without its byte order mark, and with a line feed for each line end. The encoding applies if
+// there is no such mark. If it is nil, the bytes pass unchanged, and the caller must check that they are UTF-8.
+func NewReader(r io.Reader, e encoding.Encoding) io.Reader {
+	var fallback transform.Transformer = transform.Nop
+	if e != nil {
+		fallback = e.NewDecoder()
+	}
+	return &lineFeedReader{from: transform.NewReader(bufio.NewReaderSize(r, bufferSize), unicode.BOMOverride(fallback))}
+}
+
+// Decode returns a whole text as NewReader does. Its error names the first line that is not UTF-8.
+func Decode(b []byte, e encoding.Encoding) ([]byte, error) {
+	text := bytes.NewBuffer(make([]byte, 0, len(b)+bytes.MinRead))
+	if _, err := text.ReadFrom(NewReader(bytes.NewReader(b), e)); err != nil {
+		return nil, err
+	}
+	number := 0
+	for line := range bytes.Lines(text.Bytes()) {
+		number++
+		if !utf8.Valid(line) {
+			return nil, fmt.Errorf("line %d: %w", number, ErrEncoding)
+		}
+	}
+	return text.Bytes(), nil
+}
+
+// A lineFeedReader replaces CR and CRLF with LF, and fails from the first zero byte on.
+type lineFeedReader struct {
+	from    io.Reader
+	afterCR bool
+	err     error
+}
+
+func (r *lineFeedReader) Read(data []byte) (int, error) {
+	if r.err != nil {
+		return 0, r.err
+	}
+	n, err := r.from.Read(data)
+	kept := data[:0]
+	if !r.afterCR {
+		kept = data[:ordinaryLen(data[:n])]
+	}
+	for _, char := range data[len(kept):n] {
+		switch {
+		case char == 0:
+			r.err = ErrBinary
+			return len(kept), r.err
+		case char == '\r':
+			kept = append(kept, '\n')
+		case char != '\n' || !r.afterCR:
+			kept = append(kept, char)
+		}
+		r.afterCR = char == '\r'
+	}
+	return len(kept), err
+}
+
+// ordinaryLen returns the length of a prefix that has neither a zero byte nor a CR. It tests eight bytes at a time.
+func ordinaryLen(data []byte) (n int) {
+	const ones, highBits = 0x0101_0101_0101_0101, 0x8080_8080_8080_8080
+	for ; n+8 <= len(data); n += 8 {
+		word := binary.LittleEndian.Uint64(data[n:])
+		withoutCR := word ^ '\r'*ones
+		if ((word-ones)&^word|(withoutCR-ones)&^withoutCR)&highBits != 0 {
+			break
+		}
+	}
+	return n
+}
