@@ -45,7 +45,6 @@ func (t commands) send(ctx context.Context, cl *client.Client, scr *term.Screen,
 		return admittedView{}, localnode.WithCreditHint(ctx, cl, err)
 	}
 	scr.Close() // Otherwise the last frame of the progress bars would overwrite the next output.
-	s.NoteUnreadStdin(t.Terminal)
 	return admittedView{a.Job.JobID(), a.Job, a.Entry, unchecked}, nil
 }
 

@@ -92,3 +92,32 @@ func TestRedirectedStdinReadsTheInput(t *testing.T) {
 		}
 	}
 }
+
+func TestGuardedModuleFailsOnlyIfItReadsItsStdin(t *testing.T) {
+	run := func(fd int64, redirect bool) (sandbox.Result, string) {
+		g := printing(1, "......")
+		g.imports = append(g.imports, wasi("fd_read", vi32, vi32, vi32, vi32))
+		g.code = do(i32(fd), i32(0), i32(1), i32(8), call(1), drop, g.code)
+		wasm, err := sandbox.GuardStdin(g.wasm())
+		if err == nil && redirect {
+			wasm, err = sandbox.RedirectStdin(wasm)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		h, s := newHost(wasm), spec(wasm)
+		h.blobs["piped"] = []byte("text")
+		s.Inputs = map[string]sandbox.Input{wasmbin.StdinInput: {Blob: "piped", Size: 4}}
+		res := newEngine(t, false).Run(t.Context(), s, h, nil)
+		return res, h.out("stdout") + h.out("stderr")
+	}
+	if res, printed := run(0, false); res.Exit != 2 || printed != wasmbin.WithheldStdinMessage {
+		t.Errorf("reading stdin prints %q: %+v", printed, res)
+	}
+	if res, printed := run(9, false); res.Exit != 0 || printed != "......" {
+		t.Errorf("reading another descriptor prints %q: %+v", printed, res)
+	}
+	if res, printed := run(0, true); res.Exit != 0 || printed != "text.." {
+		t.Errorf("reading a file as descriptor 0 prints %q: %+v", printed, res)
+	}
+}

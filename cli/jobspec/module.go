@@ -60,8 +60,9 @@ func (d *Options) Load(ctx context.Context, t term.Terminal, fitter fitting.Fitt
 			return term.Usage("", "submit: --stdin: %s: %v", name, err)
 		}
 	}
-	d.Name, d.Module = name, b
-	return nil
+	d.Name = name
+	d.Module, err = d.guardStdin(t, b)
+	return err
 }
 
 // readSource returns the module that d.Source names. The module is a runner if the fitter has chosen it for a model.

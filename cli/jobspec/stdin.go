@@ -6,6 +6,9 @@ import (
 	"os"
 
 	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/workload"
+	"idlemesh/sandbox"
 	"idlemesh/sandbox/wasmbin"
 )
 
@@ -16,22 +19,38 @@ func setStdin(d *Options, s Setting) (err error) {
 	return setInput(d, Setting{Text: wasmbin.StdinInput + "=" + term.StdinName})
 }
 
-// NoteUnreadStdin tells the user if stdin has data that the job does not use. It neither reads nor blocks, because the
-// data may be meant for a script's next command.
-func (d *Options) NoteUnreadStdin(t term.Terminal) {
-	if f, ok := t.In.(*os.File); ok && !d.stdin && hasData(f) {
-		t.State("stdin", "data is waiting, and was left unread · to pass it to the module, add --stdin")
+// guardStdin makes a module fail if it reads a stdin that the job does not get. It neither reads nor blocks, because
+// the data may be meant for a script's next command.
+func (d *Options) guardStdin(t term.Terminal, module []byte) ([]byte, error) {
+	f, ok := t.In.(*os.File)
+	if !ok || d.stdin || d.Source.isBundled() { // No bundled module reads stdin.
+		return module, nil
 	}
+	hasData, isEmpty := stdinState(f)
+	switch {
+	case isEmpty:
+		return module, nil
+	case workload.Identify(module).Publisher == record.NodeID{}:
+		return sandbox.GuardStdin(module)
+	case hasData: // A guard would void the signature.
+		return nil, term.Usage("add --input NAME=- to pass it on, or < /dev/null to keep it",
+			"submit: stdin has data that the signed module would not get")
+	}
+	return module, nil
 }
 
-func hasData(f *os.File) bool {
+// stdinState reports whether a file has unread bytes now, and whether it will never have any. A terminal has none.
+func stdinState(f *os.File) (hasData, isEmpty bool) {
 	info, err := f.Stat()
 	switch {
 	case err != nil:
-		return false
+		return false, true
 	case info.Mode().IsRegular():
 		at, err := f.Seek(0, io.SeekCurrent)
-		return err == nil && at < info.Size()
+		hasData = err == nil && at < info.Size()
+		return hasData, !hasData
+	case info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0:
+		return pipeState(f)
 	}
-	return info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0 && pipeHasData(f)
+	return false, true
 }

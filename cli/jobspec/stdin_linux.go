@@ -6,7 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func pipeHasData(f *os.File) bool {
-	n, err := unix.IoctlGetUint32(int(f.Fd()), unix.TIOCINQ)
-	return err == nil && n > 0
+// pipeState reports whether a pipe has unread bytes, and whether its writers have closed it.
+func pipeState(f *os.File) (hasData, isClosed bool) {
+	poll := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
+	_, errPoll := unix.Poll(poll, 0)
+	unread, err := unix.IoctlGetUint32(int(f.Fd()), unix.TIOCINQ)
+	hasData = err == nil && unread > 0
+	return hasData, errPoll == nil && poll[0].Revents != 0 && !hasData
 }

@@ -12,8 +12,8 @@ func TestWaitingDataIsSeenButNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	if hasData(r) {
-		t.Error("an empty pipe has data")
+	if hasData, isEmpty := stdinState(r); hasData || isEmpty {
+		t.Error("an open pipe has data, or can get none")
 	}
 	w.WriteString("text")
 	w.Close()
@@ -23,10 +23,10 @@ func TestWaitingDataIsSeenButNotRead(t *testing.T) {
 	}
 	defer file.Close()
 	for _, f := range []*os.File{r, file} {
-		before := hasData(f)
+		before, _ := stdinState(f)
 		text, _ := io.ReadAll(f)
-		if !before || len(text) < len("text") || hasData(f) {
-			t.Errorf("%s: has data before reading %d bytes: %v, and after: %v", f.Name(), len(text), before, hasData(f))
+		if _, isEmpty := stdinState(f); !before || len(text) < len("text") || !isEmpty {
+			t.Errorf("%s: has data before reading %d bytes: %v; is empty after: %v", f.Name(), len(text), before, isEmpty)
 		}
 	}
 }

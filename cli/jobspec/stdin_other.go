@@ -4,9 +4,8 @@ package jobspec
 
 import "os"
 
-// pipeHasData reports whether a pipe has unread bytes. It works on macOS, which gives their number as the pipe's size.
-// On Windows it is always false.
-func pipeHasData(f *os.File) bool {
+// pipeState takes every pipe to be open. Only macOS gives the number of unread bytes, as the pipe's size.
+func pipeState(f *os.File) (hasData, isClosed bool) {
 	info, err := f.Stat()
-	return err == nil && info.Size() > 0
+	return err == nil && info.Size() > 0, false
 }

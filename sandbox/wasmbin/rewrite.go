@@ -56,14 +56,15 @@ func Rewrite(b []byte, r Rules) ([]byte, Module, error) {
 // last.
 type rewriter struct {
 	*scan
-	imports uint32 // number of imports in the original module
-	refuel  uint32 // function index of the imported host function that supplies more fuel
-	newType uint32 // index of the first function type that the rewriter adds
-	fuel    uint32 // index of the Wasm global that holds the remaining fuel
-	depth   uint32 // index of the Wasm global that holds the remaining stack budget
-	helpers helpers
-	added   uint32        // number of imports that are appended
-	sources *sourceMapper // nil unless a SourceMap is being built
+	imports  uint32 // number of imports in the original module
+	refuel   uint32 // function index of the imported host function that supplies more fuel
+	newType  uint32 // index of the first function type that the rewriter adds
+	fuel     uint32 // index of the Wasm global that holds the remaining fuel
+	depth    uint32 // index of the Wasm global that holds the remaining stack budget
+	helpers  helpers
+	added    uint32            // number of imports that are appended
+	replaced map[uint32]uint32 // the new indices of the functions that take the place of imports
+	sources  *sourceMapper     // nil unless a SourceMap is being built
 
 	fn         int    // index of the function being rewritten, not counting imported functions
 	depthLocal uint32 // index of the Wasm local that holds the remaining stack budget
@@ -99,6 +100,9 @@ const (
 func (w *rewriter) index(f uint32) uint32 {
 	if f >= w.imports {
 		return f + w.added
+	}
+	if replacement, ok := w.replaced[f]; ok {
+		return replacement
 	}
 	return f
 }

@@ -17,51 +17,68 @@ const wasiModule = "wasi_snapshot_preview1"
 //
 // DWARF sections are kept unless code has moved. Linkers pad function indices, so it rarely does.
 func RedirectStdin(b []byte, r Rules) ([]byte, error) {
-	s := scan{info: &scanInfo{start: -1}}
-	if err := s.run(b, r); err != nil {
+	w, read, err := openReader(b, r)
+	if err != nil {
 		return nil, err
 	}
-	if s.mod.Memory == 0 || !slices.Contains(s.mod.Imports, Import{wasiModule, "fd_read"}) {
+	if read < 0 {
 		return nil, errors.New("the module never reads stdin")
 	}
-	w := newRewriter(&s)
 	w.added = 2
-	imported := func(name string, typ uint32) []byte {
-		return appendU32(append(appendName(appendName(nil, wasiModule), name), byte(Function)), typ)
-	}
 	const (
 		pathOpenType = "\x60\x09\x7f\x7f\x7f\x7f\x7f\x7e\x7e\x7f\x7f\x01\x7f"
 		renumberType = "\x60\x02\x7f\x7f\x01\x7f"
 		startType    = "\x60\x00\x00"
 	)
-	exports, exportCount := w.ownExports()
-	code, moved := w.renumberedCode(w.openStdin())
-	changed := map[byte][]byte{
-		1:  w.extended(1, []byte(pathOpenType), []byte(renumberType), []byte(startType)),
-		2:  w.extended(2, imported("path_open", w.newType), imported("fd_renumber", w.newType+1)),
-		3:  w.extended(3, appendU32(nil, w.newType+2)),
-		6:  w.renumberedGlobals(),
-		7:  append(appendU32(nil, exportCount), exports...),
-		8:  appendU32(nil, uint32(len(s.funcs))+w.added),
-		9:  w.newElements(),
-		10: code,
+	return w.withFunction(map[byte][]byte{
+		1: w.extended(1, []byte(pathOpenType), []byte(renumberType), []byte(startType)),
+		2: w.extended(2, wasiImport("path_open", w.newType), wasiImport("fd_renumber", w.newType+1)),
+		3: w.extended(3, appendU32(nil, w.newType+2)),
+		8: appendU32(nil, uint32(len(w.funcs))+w.added),
+	}, w.openStdin())
+}
+
+var fdRead = Import{wasiModule, "fd_read"}
+
+// openReader returns a rewriter for a module, and the index of its import fd_read, or -1 if it cannot read.
+func openReader(b []byte, r Rules) (_ *rewriter, read int, _ error) {
+	s := scan{info: &scanInfo{start: -1}}
+	if err := s.run(b, r); err != nil || s.mod.Memory == 0 {
+		return nil, -1, err
 	}
+	return newRewriter(&s), slices.Index(s.mod.Imports, fdRead), nil
+}
+
+func wasiImport(name string, typ uint32) []byte {
+	return appendU32(append(appendName(appendName(nil, wasiModule), name), byte(Function)), typ)
+}
+
+// withFunction returns the module with some changed sections, which add imports and declare a further function, and
+// with that function's body.
+func (w *rewriter) withFunction(changed map[byte][]byte, body []byte) ([]byte, error) {
+	exports, exportCount := w.ownExports()
+	code, moved := w.renumberedCode(body)
+	changed[6] = w.renumberedGlobals()
+	changed[7] = append(appendU32(nil, exportCount), exports...)
+	changed[9] = w.newElements()
+	changed[10] = code
+	w.replaced = nil // A replaced function keeps its name.
 	out := []byte(header)
 	for _, id := range [...]byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 10, 11} {
 		body, ok := changed[id]
 		if !ok {
-			body = b[s.info.sections[id].at:s.info.sections[id].end]
+			body = w.b[w.info.sections[id].at:w.info.sections[id].end]
 		}
 		if len(body) > 0 {
 			out = appendSection(out, id, body)
 		}
 	}
 	out = w.newCustoms(out)
-	if s.err != nil {
-		return nil, s.err
+	if w.err != nil {
+		return nil, w.err
 	}
 	if !moved {
-		debug := DWARF(b)
+		debug := DWARF(w.b)
 		for _, name := range slices.Sorted(maps.Keys(debug)) {
 			out = AppendCustom(out, name, debug[name])
 		}
