@@ -4,18 +4,18 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
 	"os"
 	"strings"
+	"unsafe"
 
+	"idlemesh/gpu/textfile"
 	"idlemesh/sandbox/guest"
 	"idlemesh/wasm-examples/search/passage"
 )
-
-// maxFileSize excludes larger files, which are usually data and not prose.
-const maxFileSize = 1 << 20
 
 func main() {
 	k := flag.Int("k", 5, "passages to print")
@@ -71,22 +71,29 @@ func indexFiles(x *passage.Index, corpus fs.FS) error {
 	if err != nil {
 		return fmt.Errorf("%w: submit it with --input corpus=DIR", err)
 	}
+	var binary []string
 	for i, name := range names {
 		if i%50 == 0 || i == len(names)-1 {
 			guest.Progress(uint64(i+1), uint64(len(names)), "reading files")
 		}
-		st, err := fs.Stat(corpus, name)
+		data, err := fs.ReadFile(corpus, name)
 		if err != nil {
 			return err
 		}
-		if st.Size() > maxFileSize {
-			continue
+		text, err := textfile.Decode(data, nil)
+		switch {
+		case errors.Is(err, textfile.ErrBinary):
+			binary = append(binary, name)
+		case err != nil:
+			return fmt.Errorf("%s: %w", name, err)
+		default:
+			x.Add(name, unsafe.String(unsafe.SliceData(text), len(text))) // Nothing changes the text, so it needs no copy.
 		}
-		text, err := fs.ReadFile(corpus, name)
-		if err != nil {
-			return err
-		}
-		x.Add(name, text)
+	}
+	if len(binary) > 0 {
+		const maxNamed = 8
+		fmt.Fprintf(os.Stderr, "search: %d of %d files are not text, and are left out: %s\n",
+			len(binary), len(names), strings.Join(binary[:min(len(binary), maxNamed)], ", "))
 	}
 	return nil
 }

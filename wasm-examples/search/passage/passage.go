@@ -1,14 +1,11 @@
 // Package passage ranks passages of text by their similarity to a question.
 //
-// Passages are bags of words with BM25-style weights, reduced to fixed-size vectors by feature hashing. A device
-// scores the vectors, and the best candidates are reranked on their exact terms. An Index is not safe for concurrent
-// use.
+// Passages are bags of words with BM25-style weights. A device scores those that have a word of the question, and picks
+// the best. An Index is not safe for concurrent use.
 package passage
 
 import (
-	"bytes"
-
-	"idlemesh/gpu/model/lines"
+	"strings"
 )
 
 // A Passage is a few consecutive lines of a file.
@@ -27,34 +24,37 @@ const (
 // An Index holds the passages of the added files.
 type Index struct {
 	passages []Passage
-	terms    []term    // terms of all passages, concatenated
-	ends     []int     // end of each passage's terms
-	docFreq  []int32   // document frequency of each feature
-	counts   []int32   // term frequencies in the passage being added
-	present  []feature // features with a non-zero count
+	terms    []term // terms of all passages, concatenated
+	ends     []int  // end of each passage's terms
 	scales   []float32
+
+	ids        map[feature]wordID
+	vocabulary []wordStats // by ID
+	present    []wordID    // the words of the passage being added
 }
 
-// A term is a feature and its frequency in one passage.
+type wordID int32
+
+type wordStats struct {
+	docFreq int32
+	count   int32   // in the passage being added
+	idf     float64 // as of the latest search
+}
+
+// A term is a word and its frequency in one passage.
 type term struct {
-	feature feature
-	n       int32
+	word wordID
+	n    int32
 }
 
 // NewIndex returns an empty index.
-func NewIndex() *Index {
-	return &Index{docFreq: make([]int32, features), counts: make([]int32, features)}
-}
+func NewIndex() *Index { return &Index{ids: map[feature]wordID{}} }
 
 // Len returns the number of passages.
 func (x *Index) Len() int { return len(x.passages) }
 
-// Add splits a file into passages and indexes them. It ignores binary files.
-func (x *Index) Add(name string, text []byte) {
-	text = lines.Plain(text)
-	if bytes.IndexByte(text[:min(len(text), 8000)], 0) >= 0 {
-		return
-	}
+// Add splits a text into passages and indexes them. The text is UTF-8, and its lines end with line feeds.
+func (x *Index) Add(name, text string) {
 	line := 1
 	for len(text) > 0 {
 		n, count := firstPassage(text)
@@ -65,14 +65,14 @@ func (x *Index) Add(name string, text []byte) {
 
 // firstPassage returns the length of the first passage in bytes and lines. A passage ends before an unindented line
 // that follows a blank line.
-func firstPassage(text []byte) (n, lines int) {
+func firstPassage(text string) (n, lines int) {
 	blank := false
 	for n < len(text) && lines < maxLines {
-		end := bytes.IndexByte(text[n:], '\n') + 1
+		end := strings.IndexByte(text[n:], '\n') + 1
 		if end == 0 {
 			end = len(text) - n
 		}
-		row := bytes.TrimSpace(text[n : n+end])
+		row := strings.TrimSpace(text[n : n+end])
 		if blank && lines >= minLines && len(row) > 0 && text[n] == row[0] {
 			return n, lines
 		}
@@ -82,44 +82,52 @@ func firstPassage(text []byte) (n, lines int) {
 	return n, lines
 }
 
-func (x *Index) add(name string, line int, text []byte) {
-	start := len(text) - len(bytes.TrimLeft(text, " \t\r\n"))
-	line += bytes.Count(text[:start], []byte("\n"))
-	start = bytes.LastIndexByte(text[:start], '\n') + 1
-	words(text, x.count)
+func (x *Index) add(name string, line int, text string) {
+	start := len(text) - len(strings.TrimLeft(text, " \t\r\n"))
+	line += strings.Count(text[:start], "\n")
+	start = strings.LastIndexByte(text[:start], '\n') + 1
+	top := head(text[start:])
+	once := func(f feature) { x.count(f, 1) }
+	words(top, func(f feature) { x.count(f, 2) }) // The first lines count twice, because they usually state the topic.
+	words(text[start+len(top):], once)
 	if len(x.present) == 0 {
 		return
 	}
-	top := head(text[start:])
-	words([]byte(top), x.count) // The first lines count twice, because they usually state the topic.
-	words([]byte(name), x.count)
-	for _, f := range x.present {
-		x.terms = append(x.terms, term{f, x.counts[f]})
-		x.docFreq[f]++
-		x.counts[f] = 0
+	words(name, once)
+	for _, id := range x.present {
+		w := &x.vocabulary[id]
+		x.terms = append(x.terms, term{id, w.count})
+		w.docFreq++
+		w.count = 0
 	}
 	x.present = x.present[:0]
 	x.ends = append(x.ends, len(x.terms))
 	x.passages = append(x.passages, Passage{name, line, top})
 }
 
-// count records one occurrence of a feature in the passage being added.
-func (x *Index) count(f feature) {
-	if x.counts[f] == 0 {
-		x.present = append(x.present, f)
+// count records occurrences of a word in the passage being added.
+func (x *Index) count(f feature, n int32) {
+	id, ok := x.ids[f]
+	if !ok {
+		id = wordID(len(x.vocabulary))
+		x.ids[f] = id
+		x.vocabulary = append(x.vocabulary, wordStats{})
 	}
-	x.counts[f]++
+	if x.vocabulary[id].count == 0 {
+		x.present = append(x.present, id)
+	}
+	x.vocabulary[id].count += n
 }
 
-func head(text []byte) string {
+func head(text string) string {
 	end := 0
 	for range headLines {
-		next := bytes.IndexByte(text[end:], '\n')
+		next := strings.IndexByte(text[end:], '\n')
 		if next < 0 {
 			end = len(text)
 			break
 		}
 		end += next + 1
 	}
-	return string(bytes.TrimRight(text[:end], " \t\r\n"))
+	return strings.TrimRight(text[:end], " \t\r\n")
 }

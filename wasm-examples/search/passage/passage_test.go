@@ -38,15 +38,15 @@ func ask(t *testing.T, x *passage.Index, question string) []string {
 // kitchen returns an index with one passage for each test question, among many unrelated ones.
 func kitchen() *passage.Index {
 	x := passage.NewIndex()
-	x.Add("bread.txt", []byte("\n\nKnead the dough well.\nLet it rise.\nBake it.\n\n\n"))
-	x.Add("code/parse.go", []byte("package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n"))
+	x.Add("bread.txt", "\n\nKnead the dough well.\nLet it rise.\nBake it.\n\n\n")
+	x.Add("code/parse.go", "package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n")
 	x.Add("code/parse_test.go",
-		[]byte("package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n"))
-	x.Add("soup.txt", []byte(strings.Repeat("Stir the soup.\n", 50)+"\nA timeout ends the boiling.\n"))
-	x.Add("image.png", []byte("dough\x00dough"))
-	x.Add("empty.txt", nil)
+		"package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n")
+	x.Add("soup.txt", strings.Repeat("Stir the soup.\n", 50)+"\nA timeout ends the boiling.\n")
+	x.Add("world.txt", "“Ishmael”—Привет мир\n"+strings.Repeat("東京の天気", 10))
+	x.Add("empty.txt", "")
 	for i := range 600 {
-		x.Add(fmt.Sprintf("other%d.txt", i), fmt.Appendf(nil, "A note numbered n%dx about thing t%dx.\n", i, i%50))
+		x.Add(fmt.Sprintf("other%d.txt", i), fmt.Sprintf("A note numbered n%dx about thing t%dx.\n", i, i%50))
 	}
 	return x
 }
@@ -59,6 +59,9 @@ func TestSearch(t *testing.T) {
 		"the resolver for IPv4":               {"code/parse.go:1", "code/parse_test.go:1"},
 		"when does it time out":               {"soup.txt:52"},
 		"numbered n577x":                      {"other577.txt:1"},
+		"ishmael":                             {"world.txt:1"},
+		"привет":                              {"world.txt:1"},
+		"天気":                                  {"world.txt:1"},
 		"where is the xylophone":              nil,
 		"":                                    nil,
 		"how why where \x00\xff \xed\xa0\x80": nil,
@@ -73,7 +76,7 @@ func TestSearch(t *testing.T) {
 func TestPassages(t *testing.T) {
 	x := passage.NewIndex()
 	x.Add("a.go",
-		[]byte(strings.Repeat("func f() {\n\n\tx := word\n\n\ty := other\n}\n\n", 3)+strings.Repeat("long\n", 100)))
+		strings.Repeat("func f() {\n\n\tx := word\n\n\ty := other\n}\n\n", 3)+strings.Repeat("long\n", 100))
 	hits, err := x.Search(session(t), "func word long", 50, func(int) {})
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +116,7 @@ func TestGoSources(t *testing.T) {
 			return err
 		}
 		b, err := os.ReadFile(filepath.Join(root, name))
-		x.Add(name, b)
+		x.Add(name, string(b))
 		return err
 	})
 	if err != nil {
@@ -136,12 +139,12 @@ func TestGoSources(t *testing.T) {
 }
 
 func FuzzAdd(f *testing.F) {
-	f.Add("a.go", []byte("package p\n\n\nfunc HTTPServer() {}\n"))
-	f.Add("", []byte("\n \n\t\n\xff\xfe IPv4 x_y"))
-	f.Fuzz(func(t *testing.T, name string, text []byte) {
+	f.Add("a.go", "package p\n\n\nfunc HTTPServer() {}\n")
+	f.Add("", "\n \n\t\n\xff\xfe IPv4 x_y")
+	f.Fuzz(func(t *testing.T, name, text string) {
 		x := passage.NewIndex()
 		x.Add(name, text)
-		x.Search(session(t), string(text[:min(len(text), 100)]), 3, func(int) {})
+		x.Search(session(t), text[:min(len(text), 100)], 3, func(int) {})
 	})
 }
 
@@ -152,5 +155,17 @@ func TestSearchReturnsNoMoreHitsThanRequested(t *testing.T) {
 		if err != nil || len(hits) != k {
 			t.Errorf("got %d hits, want %d: %v", len(hits), k, err)
 		}
+	}
+}
+
+func TestRareWordIsFoundAmongManyPassages(t *testing.T) {
+	var text strings.Builder
+	for i := range 30_000 {
+		fmt.Fprintf(&text, "common w%dx\n\n\n\n\n\n\n", i)
+	}
+	x := passage.NewIndex()
+	x.Add("large.txt", text.String()+"common Ishmael\n")
+	if got := ask(t, x, "common Ishmael"); len(got) == 0 || got[0] != "large.txt:210001" {
+		t.Errorf("got %v", got)
 	}
 }

@@ -1,7 +1,6 @@
 package passage
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -11,9 +10,15 @@ import (
 // term frequency.
 func (x *Index) weight(t term) float64 {
 	const saturation = 1.2
-	docFreq, n := float64(x.docFreq[t.feature]), float64(t.n)
-	idf := math.Log(1 + (float64(len(x.passages))-docFreq+0.5)/(docFreq+0.5))
-	return idf * n * (saturation + 1) / (n + saturation)
+	n := float64(t.n)
+	return x.vocabulary[t.word].idf * n * (saturation + 1) / (n + saturation)
+}
+
+func (x *Index) updateIDF() {
+	for i, w := range x.vocabulary {
+		docFreq := float64(w.docFreq)
+		x.vocabulary[i].idf = math.Log(1 + (float64(len(x.passages))-docFreq+0.5)/(docFreq+0.5))
+	}
 }
 
 // normalizeLengths applies pivoted length normalization, so that scores favour neither long nor short passages. It
@@ -46,27 +51,27 @@ func (x *Index) termsOf(i int) []term {
 
 // A question is a sparse unit vector of term weights.
 type question struct {
-	weight map[feature]float64
-	asked  map[feature]bool // terms that appear literally in the question
+	weight map[wordID]float64
+	asked  map[wordID]bool // terms that appear literally in the question
 }
 
 // question converts a question to weighted terms and drops stop words. Each pair of adjacent words is also added as a
 // single term at half weight, so that "time out" matches "timeout".
 func (x *Index) question(text string) question {
-	q, asking := question{map[feature]float64{}, map[feature]bool{}}, map[feature]bool{}
-	words([]byte(stopWords), func(f feature) { asking[f] = true })
+	q, asking := question{map[wordID]float64{}, map[wordID]bool{}}, map[feature]bool{}
+	words(stopWords, func(f feature) { asking[f] = true })
 	take := func(f feature, share float64) {
-		if q.weight[f] == 0 && !asking[f] && x.docFreq[f] > 0 {
-			q.weight[f] = share * x.weight(term{f, 1})
+		if id, isKnown := x.ids[f]; isKnown && q.weight[id] == 0 && !asking[f] {
+			q.weight[id] = share * x.weight(term{id, 1})
 		}
 	}
-	words([]byte(text), func(f feature) { take(f, 1) })
+	words(text, func(f feature) { take(f, 1) })
 	for f := range q.weight {
 		q.asked[f] = true
 	}
 	fields := strings.Fields(text)
 	for i := range len(fields) - 1 {
-		words([]byte(fields[i]+fields[i+1]), func(f feature) { take(f, 0.5) })
+		words(fields[i]+fields[i+1], func(f feature) { take(f, 0.5) })
 	}
 	sum := 0.0
 	for _, w := range q.weight {
@@ -82,31 +87,32 @@ const stopWords = "how what why when where which who whose whom does do did is a
 	"should would will may might must has have had an the in of on at to and or not for from by with as it its " +
 	"this that these those there then than if so but about into between me my we you your they them their"
 
-// rank rescores the candidates using their exact terms, which removes the effect of hash collisions. It returns the
-// best k candidates that match at least one term. Each score is scaled by the fraction of the question's words that
-// the passage contains. Test files rank lower.
-func (x *Index) rank(q question, candidates []int32, k int) []Hit {
+// match writes a passage's weight for each term of the question to row, and reports whether it has any. The columns are
+// those of the terms. Each weight is scaled by the fraction of the question's words that the passage contains. Test
+// files rank lower.
+func (x *Index) match(q question, columns []wordID, passage int, row []float32) bool {
 	const testPenalty = 0.7
-	var hits []Hit
-	for _, id := range candidates {
-		score, found := 0.0, 0
-		for _, t := range x.termsOf(int(id)) {
-			if w := q.weight[t.feature]; w > 0 {
-				score += w * x.weight(t) * float64(x.scales[id])
-				if q.asked[t.feature] {
-					found++
-				}
-			}
-		}
-		if score == 0 {
+	clear(row)
+	found, hasAny := 0, false
+	for _, t := range x.termsOf(passage) {
+		column, ok := slices.BinarySearch(columns, t.word)
+		if !ok {
 			continue
 		}
-		score *= float64(1+found) / float64(1+len(q.asked))
-		if strings.Contains(x.passages[id].File, "test") {
-			score *= testPenalty
+		row[column], hasAny = float32(x.weight(t)), true
+		if q.asked[t.word] {
+			found++
 		}
-		hits = append(hits, Hit{x.passages[id], score})
 	}
-	slices.SortStableFunc(hits, func(a, b Hit) int { return cmp.Compare(b.Score, a.Score) })
-	return hits[:min(k, len(hits))]
+	if !hasAny {
+		return false
+	}
+	scale := x.scales[passage] * float32(1+found) / float32(1+len(q.asked))
+	if strings.Contains(x.passages[passage].File, "test") {
+		scale *= testPenalty
+	}
+	for i := range row {
+		row[i] *= scale
+	}
+	return true
 }

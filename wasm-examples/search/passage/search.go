@@ -3,7 +3,8 @@ package passage
 import (
 	"encoding/binary"
 	"fmt"
-	"math"
+	"maps"
+	"slices"
 
 	"idlemesh/gpu/kernel"
 )
@@ -14,106 +15,115 @@ type Hit struct {
 	Score float64
 }
 
-const (
-	width            = 4096 // dimension of a hashed vector
-	block            = 256  // vectors uploaded to the device at a time
-	candidatesPerHit = 20   // candidates retrieved for each requested hit
-)
+// block is the number of passages that the device scores at a time.
+const block = 4096
 
 // Search returns the k passages most similar to the question, best first. It calls progress with the number of
 // passages scored so far.
 func (x *Index) Search(dev kernel.Device, question string, k int, progress func(done int)) ([]Hit, error) {
+	x.updateIDF()
 	q := x.question(question)
 	if k <= 0 || len(q.weight) == 0 {
 		return nil, nil
 	}
 	x.normalizeLengths()
-	s := searcher{dev: dev, n: len(x.passages), k: min(k*candidatesPerHit, len(x.passages))}
-	if err := s.prepare(q); err != nil {
+	columns := slices.Sorted(maps.Keys(q.weight))
+	s := searcher{dev: dev, width: len(columns)}
+	if err := s.prepare(q, columns, len(x.passages), k); err != nil {
 		return nil, fmt.Errorf("search: %w", err)
 	}
-	rows := make([]byte, 4*block*width)
-	for at := 0; at < s.n; at += block {
-		n := min(block, s.n-at)
-		clear(rows)
-		for i := range n {
-			for _, t := range x.termsOf(at + i) {
-				addFeature(rows[4*i*width:], t.feature, float32(x.weight(t))*x.scales[at+i])
+	var matches []int
+	rows, n := make([]float32, min(block, len(x.passages))*s.width), 0
+	for i := range x.passages {
+		if x.match(q, columns, i, rows[n*s.width:][:s.width]) {
+			matches = append(matches, i)
+			n++
+		}
+		if n == block || n > 0 && i == len(x.passages)-1 {
+			if err := s.compare(rows[:n*s.width], len(matches)-n); err != nil {
+				return nil, fmt.Errorf("search: %w", err)
 			}
+			n = 0
+			progress(i + 1)
 		}
-		if err := s.compare(rows[:4*n*width], at, n); err != nil {
-			return nil, fmt.Errorf("search: %w", err)
-		}
-		progress(at + n)
 	}
-	candidates, err := s.best()
+	scores, places, err := s.best(len(matches), min(k, len(matches)))
 	if err != nil {
 		return nil, fmt.Errorf("search: %w", err)
 	}
-	return x.rank(q, candidates, k), nil
-}
-
-// addFeature adds a weight to a vector by signed feature hashing, so that collisions cancel on average.
-func addFeature(row []byte, f feature, weight float32) {
-	if f&(features>>1) != 0 {
-		weight = -weight
+	hits := make([]Hit, len(places))
+	for i, place := range places {
+		hits[i] = Hit{x.passages[matches[place]], float64(scores[i])}
 	}
-	place := row[4*(f%width):][:4]
-	sum := math.Float32frombits(binary.LittleEndian.Uint32(place)) + weight
-	binary.LittleEndian.PutUint32(place, math.Float32bits(sum))
+	return hits, nil
 }
 
-// A searcher holds the device buffers of one search.
+// A searcher holds the device buffers of one search. A vector has one element for each term of the question.
 type searcher struct {
 	dev                             kernel.Device
-	n, k                            int // number of passages and of candidates
+	width                           int
 	question, rows, scores, top, id kernel.Buffer
 }
 
-func (s *searcher) prepare(q question) error {
+func (s *searcher) prepare(q question, columns []wordID, passages, k int) error {
 	for _, want := range []struct {
 		b     *kernel.Buffer
 		words int
-	}{{&s.question, width}, {&s.rows, min(block, s.n) * width}, {&s.scores, s.n}, {&s.top, s.k}, {&s.id, s.k}} {
+	}{{&s.question, s.width}, {&s.rows, min(block, passages) * s.width}, {&s.scores, passages}, {&s.top, k}, {&s.id, k}} {
 		var err error
 		if *want.b, err = s.dev.Alloc(4 * uint64(want.words)); err != nil {
 			return err
 		}
 	}
-	row := make([]byte, 4*width)
-	for f, w := range q.weight {
-		addFeature(row, f, float32(w))
+	row := make([]float32, s.width)
+	for i, f := range columns {
+		row[i] = float32(q.weight[f])
 	}
-	return s.dev.Write(s.question, 0, row)
+	return s.write(s.question, row)
 }
 
-// compare scores n passage vectors, starting at the given passage index.
-func (s *searcher) compare(rows []byte, at, n int) error {
-	if err := s.dev.Write(s.rows, 0, rows); err != nil {
+func (s *searcher) write(b kernel.Buffer, values []float32) error {
+	p, err := binary.Append(nil, binary.LittleEndian, values)
+	if err != nil {
+		return err
+	}
+	return s.dev.Write(b, 0, p)
+}
+
+func (s *searcher) read[T int32 | float32](b kernel.Buffer, n int) ([]T, error) {
+	p, values := make([]byte, 4*n), make([]T, n)
+	if err := s.dev.Read(b, 0, p); err != nil {
+		return nil, err
+	}
+	_, err := binary.Decode(p, binary.LittleEndian, values)
+	return values, err
+}
+
+// compare scores some vectors, the first of which has the given index.
+func (s *searcher) compare(rows []float32, at int) error {
+	if err := s.write(s.rows, rows); err != nil {
 		return err
 	}
 	_, err := s.dev.Submit([]kernel.Command{{
-		Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: uint32(n), K: width,
+		Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: uint32(len(rows) / s.width), K: uint32(s.width),
 		Dst: kernel.Operand{Buffer: s.scores, Offset: uint64(4 * at)}, A: kernel.Operand{Buffer: s.question},
 		B: kernel.Operand{Buffer: s.rows},
 	}})
 	return err
 }
 
-// best returns the indices of the passages with the highest scores.
-func (s *searcher) best() ([]int32, error) {
-	_, err := s.dev.Submit([]kernel.Command{{
-		Op: kernel.TopK, M: 1, N: uint32(s.n), K: uint32(s.k),
+// best returns the k highest of n scores, and their indices.
+func (s *searcher) best(n, k int) (scores []float32, indices []int32, err error) {
+	_, err = s.dev.Submit([]kernel.Command{{
+		Op: kernel.TopK, M: 1, N: uint32(n), K: uint32(k),
 		Dst: kernel.Operand{Buffer: s.top}, A: kernel.Operand{Buffer: s.scores},
 		C: kernel.Operand{Buffer: s.id, Type: kernel.I32},
 	}})
-	if err != nil {
-		return nil, err
+	if err == nil {
+		scores, err = s.read[float32](s.top, k)
 	}
-	p, ids := make([]byte, 4*s.k), make([]int32, s.k)
-	if err := s.dev.Read(s.id, 0, p); err != nil {
-		return nil, err
+	if err == nil {
+		indices, err = s.read[int32](s.id, k)
 	}
-	_, err = binary.Decode(p, binary.LittleEndian, ids)
-	return ids, err
+	return scores, indices, err
 }

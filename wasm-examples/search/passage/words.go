@@ -1,24 +1,54 @@
 package passage
 
-// A feature is the hash of a word, in [0, features). Collisions are rare.
-type feature uint32
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
 
-const features = 1 << 20
+// A feature is the FNV-1a hash of a word. With 64 bits, even a large corpus has no two words with one hash.
+type feature uint64
 
 // words calls the callback for every lower-cased, stemmed word in text. An identifier yields its parts as well as the
 // whole.
-func words(text []byte, each func(feature)) {
+func words(text string, each func(feature)) {
 	for i := 0; i < len(text); {
 		if !letter(text[i]) {
 			i++
 			continue
 		}
-		start := i
-		for i < len(text) && letter(text[i]) {
-			i++
+		start, all := i, byte(0)
+		for ; i < len(text) && letter(text[i]); i++ {
+			all |= text[i]
 		}
-		identifier(text[start:i], each)
+		if all < utf8.RuneSelf {
+			identifier(text[start:i], each)
+		} else {
+			unicodeWords(text[start:i], each)
+		}
 	}
+}
+
+// unicodeWords splits a text that is not ASCII at its punctuation. Without spaces, each character is a word.
+func unicodeWords(text string, each func(feature)) {
+	isWord := func(r rune) bool {
+		if unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai) {
+			each(stem(string(r)))
+			return false
+		}
+		return unicode.In(r, unicode.Letter, unicode.Mark, unicode.Number)
+	}
+	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return !isWord(r) }) {
+		identifier(strings.Map(foldNonASCII, word), each)
+	}
+}
+
+// foldNonASCII leaves ASCII capitals, at which identifier splits.
+func foldNonASCII(r rune) rune {
+	if r < utf8.RuneSelf {
+		return r
+	}
+	return unicode.ToLower(r)
 }
 
 func letter(b byte) bool {
@@ -31,7 +61,7 @@ func lower(b byte) bool { return b >= 'a' && b <= 'z' }
 
 // identifier splits a camel-case name into words. For example, it splits fooBar and HTTPServer but leaves IPv4 whole.
 // The caller has already split at underscores.
-func identifier(id []byte, each func(feature)) {
+func identifier(id string, each func(feature)) {
 	const longest = 64 // Longer strings are keys or encoded data, not words.
 	if len(id) > longest || len(id) < 2 {
 		return
@@ -51,7 +81,7 @@ func identifier(id []byte, each func(feature)) {
 	each(stem(id))
 }
 
-func part(id []byte, each func(feature)) {
+func part(id string, each func(feature)) {
 	if len(id) > 1 {
 		each(stem(id))
 	}
@@ -62,27 +92,25 @@ func part(id []byte, each func(feature)) {
 var suffixes = [...]string{"ing", "ed", "er", "or", "ion", "s", "e", "ly"}
 
 // stem returns the hash of a lower-cased word without its suffixes.
-func stem(word []byte) feature {
+func stem(word string) feature {
 	n := len(word)
 	for again := true; again; {
 		again = false
-		for _, end := range suffixes {
-			if n-len(end) >= 4 && suffix(word[:n], end) {
+		for _, end := range &suffixes {
+			if n-len(end) >= 4 && fold(word[n-1]) == end[len(end)-1] && suffix(word[:n], end) {
 				n -= len(end)
 				again = true
 			}
 		}
 	}
-	h := uint32(2166136261)
-	for _, b := range word[:n] {
-		h = (h ^ uint32(fold(b))) * 16777619
+	h := feature(14695981039346656037)
+	for i := range n {
+		h = (h ^ feature(fold(word[i]))) * 1099511628211
 	}
-	h ^= h >> 15
-	h *= 0x2c1b3c6d
-	return feature((h ^ h>>12) % features)
+	return h
 }
 
-func suffix(word []byte, end string) bool {
+func suffix(word string, end string) bool {
 	for i := range len(end) {
 		if fold(word[len(word)-len(end)+i]) != end[i] {
 			return false
