@@ -106,7 +106,7 @@ func start() (*session, error) {
 	for _, w := range warnings {
 		fmt.Fprintln(os.Stderr, "finetune: warning:", w)
 	}
-	s := &session{r, o.Steps}
+	s := &session{r, r.Options().Steps}
 	if !s.canSaveCheckpoint() {
 		fmt.Fprintln(os.Stderr, "finetune: warning: this run writes no checkpoint, "+
 			"because one of this size needs feature level 7 and a job without a transcript")

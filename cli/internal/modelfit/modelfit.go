@@ -8,6 +8,7 @@ package modelfit
 
 import (
 	"context"
+	"strings"
 
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/term"
@@ -49,14 +50,18 @@ func (f *Fitter) Check(t term.Terminal, j *fitting.Job) error {
 func (f *Fitter) Fit(ctx context.Context, cl *client.Client, j *fitting.Job) error {
 	if f.onnx != nil {
 		f.onnx.Job = j
-		j.Warnings, _ = preflight.Ignored(onnxModule, j.Request)
+		if err := refuseUnused(onnxModule, j.Request); err != nil {
+			return err
+		}
 		return f.onnx.fit(ctx, cl)
 	}
 	if j.Bundled != "" {
 		if err := preflight.CheckArguments(j.Bundled, j.Args); err != nil {
 			return term.Usage("meshctl submit "+j.Bundled+" -- -help", "submit: %s", term.Clean(err.Error()))
 		}
-		j.Warnings, _ = preflight.Ignored(j.Bundled, j.Request)
+		if err := refuseUnused(j.Bundled, j.Request); err != nil {
+			return err
+		}
 	}
 	asked := j.Needs.VRAM
 	warnings, err := FitLanguageModel(ctx, cl, j.Request)
@@ -65,4 +70,12 @@ func (f *Fitter) Fit(ctx context.Context, cl *client.Client, j *fitting.Job) err
 		j.DeviceMemory = j.Needs.VRAM
 	}
 	return err
+}
+
+// refuseUnused refuses an argument or an input that a bundled module would accept without using it.
+func refuseUnused(module string, r *client.Request) error {
+	if unused, _ := preflight.Ignored(module, r); len(unused) > 0 {
+		return term.Usage("", "submit: %s", term.Clean(strings.Join(unused, " · ")))
+	}
+	return nil
 }

@@ -6,38 +6,20 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
 	"strings"
 
 	"idlemesh/gpu/model/train/finetune"
 	"idlemesh/mesh/client"
 )
 
-// These are the finetune.Signature of older modules, which accept fewer inputs. The first two allocate other buffers.
-const (
-	reader1 = "finetune, reader 1 of models and datasets"
-	reader2 = "finetune, reader 2 of models and datasets"
-	reader3 = "finetune, reader 3 of models and datasets"
-)
-
-func isFinetune(r *client.Request) bool {
-	return slices.ContainsFunc([]string{finetune.Signature, reader3, reader2, reader1},
-		func(signature string) bool { return hasSignature(r, signature) })
-}
+func isFinetune(r *client.Request) bool { return hasSignature(r, finetune.Signature) }
 
 // examineFinetune implements Examine for a fine-tuning job. Besides the model, it checks the dataset, and the
 // checkpoint or the adapter.
 func (report *Report) examineFinetune(r *client.Request) error {
 	in := inputs{Request: r}
 	defer in.close()
-	args, isCurrent := r.Args, hasSignature(r, finetune.Signature)
-	if !isCurrent {
-		args = append([]string{"-length=256"}, args...) // Such a module has one default for all data.
-		if in.find("adapter") >= 0 || in.find("checkpoint") >= 0 {
-			return errors.New("this older finetune takes no adapter or checkpoint; submit the bundled one")
-		}
-	}
-	options, err := finetune.ParseOptions(quietFlags(), args)
+	options, err := finetune.ParseOptions(quietFlags(), r.Args)
 	if err != nil {
 		return nil // The module itself reports invalid arguments.
 	}
@@ -52,24 +34,18 @@ func (report *Report) examineFinetune(r *client.Request) error {
 	case loader.unreadable != "":
 		report.Warnings = []string{"the input " + loader.unreadable + " is not a file on this machine, " +
 			"so only the job checks its inputs and flags, and a large model needs --min-vram"}
-		if isCurrent {
-			reserveOutputs(r, estimateOutputs(r, options))
-		}
+		reserveOutputs(r, estimateOutputs(r, options))
 		return nil
 	case err != nil:
 		return err
-	case isCurrent:
-		report.Warnings = append(run.Warnings, unusedInputs(r, loader.opened...)...)
-		report.Remedy = run.Options().Remedy()
-		adapters, checkpoint := run.OutputBytes()
-		reserveOutputs(r, adapters+checkpoint)
-	case !hasSignature(r, reader3):
-		now, older := run.ScratchBytes()
-		if hasSignature(r, reader2) {
-			older = run.Reader2ScratchBytes()
-		}
-		dev.bytes += older - now
 	}
+	if unused := unusedInputs(r, loader.opened...); len(unused) > 0 {
+		return errors.New(unused[0])
+	}
+	report.Warnings = run.Warnings
+	report.Remedy = run.Options().Remedy()
+	adapters, checkpoint := run.OutputBytes()
+	reserveOutputs(r, adapters+checkpoint)
 	report.Memory = dev.rounded()
 	return nil
 }

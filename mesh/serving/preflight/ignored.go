@@ -15,9 +15,9 @@ import (
 	"idlemesh/mesh/client"
 )
 
-// Ignored returns a warning for each argument and input of a request that the bundled module of the given name would
+// Ignored names each argument and input of a request that the bundled module of the given name would
 // accept without using it. It reports false if it does not know the module.
-func Ignored(module string, r *client.Request) (warnings []string, known bool) {
+func Ignored(module string, r *client.Request) (unused []string, known bool) {
 	in := inputs{Request: r}
 	defer in.close()
 	switch module {
@@ -54,7 +54,7 @@ func Ignored(module string, r *client.Request) (warnings []string, known bool) {
 		}
 		return unusedArguments(set.Args(), 0), true
 	}
-	// Nothing is left to warn of for these modules: Examine covers finetune, and the server writes the arguments of the
+	// Nothing is left to name for these modules: Examine covers finetune, and the server writes the arguments of the
 	// others.
 	return nil, slices.Contains([]string{"finetune", "chat", "multichat", "infer"}, module)
 }
@@ -79,16 +79,17 @@ func unusedArguments(args []string, n int) []string {
 	if len(args) <= n {
 		return nil
 	}
-	return []string{fmt.Sprintf("the module ignores the arguments %.200q", strings.Join(args[n:], " "))}
+	rest := strings.Join(args[n:], " ")
+	return []string{fmt.Sprintf("the module does not use the arguments %.200q; leave them out", rest)}
 }
 
-func unusedInputs(r *client.Request, used ...string) (warnings []string) {
+func unusedInputs(r *client.Request, used ...string) (unused []string) {
 	for _, x := range r.Inputs {
 		if root, _, _ := strings.Cut(x.Name, "/"); !slices.Contains(used, root) {
-			warnings = append(warnings, "the module ignores the input "+x.Name)
+			unused = append(unused, "the module does not use the input "+x.Name+"; leave it out")
 		}
 	}
-	return warnings
+	return unused
 }
 
 // hasFlag reports whether an argument spells the given flag.
@@ -112,15 +113,15 @@ func (in *inputs) ignoredByDigits() []string {
 	if in.find("images") < 0 {
 		return unusedInputs(in.Request)
 	}
-	warnings := unusedInputs(in.Request, "images", "digits")
+	unused := unusedInputs(in.Request, "images", "digits")
 	if hasFlag(in.Args, "draw") {
-		warnings = append(warnings, "-draw is ignored, because the job has the input images")
+		unused = append(unused, "-draw has no effect, because the job has the input images")
 	}
-	return warnings
+	return unused
 }
 
 // ignoredByTrain implements Ignored for the module train.
-func (in *inputs) ignoredByTrain() (warnings []string) {
+func (in *inputs) ignoredByTrain() (unused []string) {
 	set := quietFlags()
 	options, err := trainer.ParseOptions(set, in.Args)
 	if err != nil || in.find("checkpoint") < 0 {
@@ -133,10 +134,10 @@ func (in *inputs) ignoredByTrain() (warnings []string) {
 	}
 	set.Visit(func(f *flag.Flag) { // The checkpoint may be on the mesh.
 		if f.Name != "steps" && f.Name != "math" {
-			warnings = append(warnings, "-"+f.Name+" is ignored, because the checkpoint has its own")
+			unused = append(unused, "-"+f.Name+" has no effect, because the checkpoint has its own")
 		}
 	})
-	return warnings
+	return unused
 }
 
 // ignoredByGenerate implements Ignored for the module generate.
@@ -150,12 +151,12 @@ func (in *inputs) ignoredByGenerate() []string {
 			used = append(used, "tokenizer")
 		}
 	}
-	warnings := unusedInputs(in.Request, used...)
+	unused := unusedInputs(in.Request, used...)
 	options, err := llm.ParseOptions(quietFlags(), in.Args)
 	if err == nil && options.Choice.Temperature == 0 && hasFlag(in.Args, "seed") {
-		warnings = append(warnings, "-seed is ignored, because -temperature 0 samples nothing")
+		unused = append(unused, "-seed has no effect, because -temperature 0 samples nothing")
 	}
-	return warnings
+	return unused
 }
 
 func (in *inputs) readGGUF(name string) (*gguf.File, error) {

@@ -39,19 +39,19 @@ func TestWhatAModuleIgnoresIsNamedBeforeItRuns(t *testing.T) {
 		{"arrays", "x y", "heat", "input y"},
 		{"search", "corpus", "-k 1 who", ""},
 		{"search", "corpus", "who -k 1", "put it first"},
-		{"digits", "images digits", "-draw=5", "-draw is ignored"},
+		{"digits", "images digits", "-draw=5", "-draw has no effect"},
 		{"digits", "digits", "-draw=5", "input digits"},
 		{"onnx", "x", "fast -precision int8", `"fast -precision int8"`},
-		{"train", "text checkpoint", "-rate 0.5 -width 32", "-width 32 is ignored, because the checkpoint has 16"},
+		{"train", "text checkpoint", "-rate 0.5 -width 32", "-width 32 has no effect, because the checkpoint has 16"},
 		{"train", "text", "-width 32", ""},
 		{"generate", "model model.2 prompts", "-seed 2", ""},
 		{"generate", "model tokenizer", "", "input tokenizer"},
-		{"generate", "model", "-seed 2 -temperature 0", "-seed is ignored"},
+		{"generate", "model", "-seed 2 -temperature 0", "-seed has no effect"},
 		{"finetune", "model data", "", ""},
 		{"finetune", "model data eval", "", "input eval"},
 		{"finetune", "model data chat_template", "", "input chat_template"},
 		{"finetune", "model data validation", "", `"score"`},
-		{"finetune", "model data", "-beta 1", "-beta is ignored"},
+		{"finetune", "model data", "-beta 1", "-beta has no effect"},
 		{"finetune", "model data adapter", "", "input adapter is not a file on this machine"},
 	} {
 		r := client.Request{Args: strings.Fields(tc.args)}
@@ -64,7 +64,10 @@ func TestWhatAModuleIgnoresIsNamedBeforeItRuns(t *testing.T) {
 		warnings, _ := Ignored(tc.module, &r)
 		report, err := Examine(&r)
 		warnings = append(warnings, report.Warnings...)
-		if err != nil || len(warnings) != min(len(tc.want), 1) || !strings.Contains(fmt.Sprint(warnings), tc.want) {
+		if err != nil {
+			warnings = append(warnings, err.Error())
+		}
+		if len(warnings) != min(len(tc.want), 1) || !strings.Contains(fmt.Sprint(warnings), tc.want) {
 			t.Errorf("%+v: got %q, %v", tc, warnings, err)
 		}
 	}
@@ -80,13 +83,6 @@ func inputOf(t *testing.T, name string, content []byte) client.Input {
 		t.Fatal(err)
 	}
 	return client.Input{Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) }}
-}
-
-func TestOlderFinetuneGetsNoCheckpoint(t *testing.T) {
-	r := client.Request{Module: []byte(reader3), Inputs: []client.Input{{Name: "checkpoint"}}}
-	if _, err := Examine(&r); !strings.Contains(fmt.Sprint(err), "submit the bundled one") {
-		t.Errorf("got %v", err)
-	}
 }
 
 func TestOutputsAreReservedForInputsOnTheMesh(t *testing.T) {

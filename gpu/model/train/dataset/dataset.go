@@ -194,10 +194,10 @@ func Batch(all []transformer.Sequence, size, step int, seed uint64) (batch []tra
 	return batch
 }
 
-// batchIndexes returns which of n items a step trains on.
+// batchIndexes returns which of n items a step trains on. The last step of an epoch takes what is left.
 func batchIndexes(n, size, step int, seed uint64) []int {
-	size = min(size, n)
-	stepsPerEpoch := n / size
+	stepsPerEpoch := (n + size - 1) / size
 	order := rand.New(rand.NewPCG(seed, uint64(step/stepsPerEpoch))).Perm(n)
-	return order[step%stepsPerEpoch*size:][:size]
+	start := step % stepsPerEpoch * size
+	return order[start:min(start+size, n)]
 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"maps"
 	"math"
+	"slices"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
@@ -36,11 +38,13 @@ type inputDigests struct {
 	Examples int    `json:"examples"` // that are not held out
 	Layout   string `json:"layout"`   // of the names and shapes of the parameters
 	Norm     string `json:"norm"`     // of the model's final norm, which is small and survives quantisation
+	// Types covers the types of the model's tensors. A checkpoint need not have it.
+	Types string `json:"types,omitempty"`
 }
 
 func digest(h hash.Hash) string { return fmt.Sprintf("%.16x", h.Sum(nil)) }
 
-// addModel sets the digests that identify the base model, Layout and Norm.
+// addModel sets the digests that identify the base model, Layout, Norm and Types.
 func (d *inputDigests) addModel(model *gguf.File, parameters []weights.Tensor) error {
 	layout, norm := sha256.New(), sha256.New()
 	for _, t := range parameters {
@@ -50,7 +54,11 @@ func (d *inputDigests) addModel(model *gguf.File, parameters []weights.Tensor) e
 		norm.Write(p)
 		return nil
 	})
-	d.Layout, d.Norm = digest(layout), digest(norm)
+	types := sha256.New()
+	for _, name := range slices.Sorted(maps.Keys(model.Tensors)) {
+		fmt.Fprintln(types, name, uint32(model.Tensors[name].Type))
+	}
+	d.Layout, d.Norm, d.Types = digest(layout), digest(norm), digest(types)
 	return err
 }
 
@@ -140,20 +148,23 @@ func (r *Run) startFromCheckpoint(f *io.SectionReader) (restore func() error, _ 
 	warnings, err := r.options.inherit("checkpoint", c.Flags)
 	r.Warnings = append(r.Warnings, warnings...)
 	r.fromAdapter = c.FromAdapter
+	r.isContinued = true
 	return func() error { return r.restore(c) }, err
 }
 
-// restore copies a checkpoint's tensors to the device, and continues its count of steps. It fails if the model has
-// another shape, and warns if the model's weights or the data have changed.
+// restore copies a checkpoint's tensors to the device, and continues its count of steps. It fails if the model or
+// the data has changed.
 func (r *Run) restore(c checkpoint) error {
 	if c.Layout != r.digests.Layout {
 		return errors.New("the checkpoint is for a model of another shape; give the model that it was trained on")
 	}
-	if c.Norm != r.digests.Norm {
-		r.warnf("the model has other weights than the one that the checkpoint was trained on")
+	const instead = "or start from that run's adapter, with --input adapter=FILE"
+	if c.Norm != r.digests.Norm || c.Types != "" && c.Types != r.digests.Types {
+		return errors.New("the model has other weights or another quantisation than the checkpoint was trained on; " +
+			"give that model, " + instead)
 	}
 	if c.Data != r.digests.Data || c.Examples != r.digests.Examples {
-		r.warnf("the data differs from the checkpoint's, so examples that were trained on may now be held out")
+		return errors.New("the data or its held-out part differs from the checkpoint's; give the same, " + instead)
 	}
 	r.Earlier, r.net.Steps = c.Steps, c.Steps
 	return r.eachChunk(func(region weights.Region, offset uint64, chunk []byte) error {

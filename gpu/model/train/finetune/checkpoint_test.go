@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -53,13 +54,17 @@ func varied(example string) (data string) {
 }
 
 func TestContinuedRunHasTheBytesOfAnUncutOne(t *testing.T) {
-	const flags = "-rate 0.013 -length 40 -batch 2 -rank 3 -alpha 5 -seed 9 -holdout 0.2 -beta 0.3 -steps "
-	_, tuned := runWith(t, files{"data": chat}, flags+"3")
+	const flags = "-rate 0.013 -length 40 -batch 2 -rank 3 -alpha 5 -seed 9 -holdout 0.2 -steps "
+	_, tuned := runWith(t, files{"data": varied(chat)}, flags+"3")
 	for name, inputs := range map[string]files{
 		"chats":                       {"data": varied(chat)},
 		"preferences":                 {"data": varied(preference)},
 		"preferences from an adapter": {"data": varied(preference), "adapter": tuned[adapterName]},
 	} {
+		flags := flags
+		if name != "chats" {
+			flags = "-beta 0.3 " + flags
+		}
 		_, want := runWith(t, inputs, flags+"12")
 		// The cuts lie before the first step, within the warm-up and an epoch, at an epoch's end, and after the warm-up.
 		r, got := runWith(t, inputs, flags+"0")
@@ -120,6 +125,7 @@ func TestReferenceWithAnEmptyAdapterTrainsLikeTheBase(t *testing.T) {
 func TestUnsuitableStartIsExplained(t *testing.T) {
 	_, out := runWith(t, files{"data": chat}, "-length 40 -steps 1")
 	saved, adapter := out[finetune.CheckpointName], out[adapterName]
+	types := regexp.MustCompile(`types\\":\\"(\w+)`).FindStringSubmatch(saved)[1]
 	changed := func(old, new string) files { return files{"checkpoint": strings.Replace(saved, old, new, 1)} }
 	for _, tc := range []struct {
 		inputs     files
@@ -128,9 +134,9 @@ func TestUnsuitableStartIsExplained(t *testing.T) {
 		{files{"checkpoint": saved}, "-rank 4", "the checkpoint has -rank 8, which cannot change"},
 		{files{"adapter": adapter}, "-alpha 4", "the adapter has -alpha 16, which cannot change"},
 		{files{"checkpoint": saved}, "-rate 0.5", "-rate 0.5 replaces the checkpoint's 0.001"},
-		{files{"checkpoint": saved, "data": chat + chat}, "", "the data differs"},
+		{files{"checkpoint": saved, "data": chat + chat}, "", "the data or its held-out part differs"},
 		{files{"checkpoint": saved, "data": preference}, "", "that run's adapter instead"},
-		{files{"checkpoint": saved, "adapter": adapter}, "", "the input adapter is ignored"},
+		{files{"checkpoint": saved, "adapter": adapter}, "", "the checkpoint has its own adapter"},
 		{files{"checkpoint": adapter}, "", "--input adapter=FILE"},
 		{files{"adapter": saved}, "", "--input checkpoint=FILE"},
 		{files{"checkpoint": saved[:len(saved)-1]}, "", "is incomplete"},
@@ -139,6 +145,7 @@ func TestUnsuitableStartIsExplained(t *testing.T) {
 		{changed(`batch\":\"4`, `batch\":\"0`), "", "-batch between 1 and"},
 		{changed(`rank\":\"8`, `rank\":\"7`), "", "another shape"},
 		{changed(`"norm`, `"none`), "", "other weights"},
+		{changed(`types\":\"`+types, `types\":\"`+strings.Repeat("0", len(types))), "", "another quantisation"},
 	} {
 		inputs := files{"data": chat}
 		maps.Copy(inputs, tc.inputs)

@@ -22,7 +22,7 @@ import (
 
 // A Run holds the model, the data and the history of a fine-tuning job.
 type Run struct {
-	// Warnings names the flags and the parts of the inputs that have no effect, or an unexpected one. Load sets it.
+	// Warnings names the metadata that is not used, and what the flags have cut or replaced. Load sets it.
 	Warnings []string
 	// Earlier is the number of steps in the checkpoint that the run continues.
 	Earlier int
@@ -37,11 +37,12 @@ type Run struct {
 	train, validation split
 	preferences       bool // the sequences form pairs
 	fromAdapter       bool // the first of the runs has started from an adapter
+	isContinued       bool // the run has started from a checkpoint, whose length it keeps
 	dev               llm.InputDevice
 	digests           inputDigests
 }
 
-// A split is the training or the validation data, before and after Tokenize.
+// A split is the training or the validation data, before and after it is tokenized.
 type split struct {
 	examples  []dataset.Example
 	sequences []transformer.Sequence
@@ -57,34 +58,10 @@ type Step struct {
 
 const warmupSteps = 10
 
-// Tokenize encodes the examples, and must be called once before training. It returns Warnings, and more about lengths.
+// Tokenize must be called once before training. It returns Warnings.
 func (r *Run) Tokenize() (warnings []string, err error) {
-	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
-	var total, skipped int
-	warnings = slices.Clone(r.Warnings)
-	for _, s := range []*split{&r.train, &r.validation} {
-		for _, e := range s.examples {
-			sequences, err := encoder.Sequences(e)
-			if err != nil {
-				return nil, err
-			}
-			s.sequences = append(s.sequences, sequences...)
-			total++
-			if sequences == nil {
-				skipped++
-			}
-		}
-		s.examples = nil
-	}
-	if r.train.sequences == nil {
-		return nil, fmt.Errorf("no example has a reply within its first %d tokens; raise -length", r.options.Length)
-	}
-	if encoder.Truncated > 0 {
-		warnings = append(warnings, fmt.Sprintf("%d of %d examples exceed -length %d: %d truncated and %d skipped",
-			encoder.Truncated, total, r.options.Length, encoder.Truncated-skipped, skipped))
-	}
 	r.Validations = map[int]float64{}
-	return warnings, nil
+	return slices.Clone(r.Warnings), nil
 }
 
 // Done returns the number of steps so far, including earlier ones.

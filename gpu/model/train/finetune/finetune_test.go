@@ -145,10 +145,13 @@ func TestWarningsAndErrors(t *testing.T) {
 		{map[string]string{"data": chat, "validation": "x"}, "", "validation: line 1"},
 		{map[string]string{"data": preference, "validation": chat}, "", "give both the same kind"},
 		{map[string]string{"data": preference + chat}, "", "line 2: no valid example: the file mixes preferences"},
-		{map[string]string{"data": `{"chosen": "a", "rejected": "b", ` + chat[1:]}, "", "not used in 1 of 1 examples"},
+		{map[string]string{"data": `{"chosen": "a", "rejected": "b", ` + chat[1:]}, "", `would not use these keys`},
+		{map[string]string{"data": `{"system": "a", ` + short[1:]}, "", `"system"; move their text`},
+		{map[string]string{"data": `{"system": "a", "id": 1, ` + short[1:]}, "-ignore system", `are not used: "id"] <nil>`},
+		{map[string]string{"data": chat}, "-beta 1", "-beta has no effect"},
 		{map[string]string{"data": preference}, "-length 3", "raise -length"},
-		{map[string]string{"data": chat, "validation": chat}, "-holdout 0.5", "-holdout is ignored"},
-		{map[string]string{"data": chat}, "-holdout 0.5", "nothing is validated"},
+		{map[string]string{"data": chat, "validation": chat}, "-holdout 0.5", "-holdout has no effect"},
+		{map[string]string{"data": chat}, "-holdout 0.5", "less than one example"},
 		{map[string]string{"data": strings.Repeat(chat, 130)}, "-holdout 0.5", "at most 64"},
 		{map[string]string{"data": chat}, "-batch 2", "exceeds the number of examples"},
 		{nil, "-beta 0", "-beta"},
@@ -160,5 +163,20 @@ func TestWarningsAndErrors(t *testing.T) {
 		if got := fmt.Sprint(warnings, err); !strings.Contains(got, tc.want) {
 			t.Errorf("%s, want %q", got, tc.want)
 		}
+	}
+}
+
+func TestDefaultsSeeEveryExampleWhole(t *testing.T) {
+	const examples, batch = 450, 4
+	r, _, warnings, err := start(t, map[string]string{
+		"data": strings.Repeat(`{"prompt": "a", "completion": "b"}`+"\n", examples),
+	}, "-holdout", "0")
+	if err != nil || len(warnings) > 0 || r.Options().Steps != (examples+batch-1)/batch {
+		t.Fatalf("got %v, %v", warnings, err)
+	}
+	long := fmt.Sprintf(`{"prompt": %q, "completion": "b"}`, strings.Repeat("x y ", 200))
+	inputs := map[string]string{"data": long}
+	if _, _, _, err := start(t, inputs); !strings.Contains(fmt.Sprint(err), "exceed the model's context") {
+		t.Errorf("an example beyond the context gives %v", err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/huggingface"
-	"idlemesh/gpu/model/lines"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/gpu/model/train/dataset"
@@ -21,8 +21,8 @@ import (
 // InputDir is the directory of a job's inputs.
 const InputDir = "/in/"
 
-// Load reads a job's inputs and puts the model on the device. It does not run the model's chat template, so it is
-// safe outside a job. The error of open must wrap fs.ErrNotExist for a missing input.
+// Load reads a job's inputs, tokenizes its examples, and puts the model on the device. It refuses a flag or an input
+// that would have no effect. The error of open must wrap fs.ErrNotExist for a missing input.
 func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
 	o.Beta = cmp.Or(o.Beta, defaultBeta)
 	r = &Run{options: o, dev: dev}
@@ -37,17 +37,28 @@ func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r.splitData()
+	if err := r.splitData(); err != nil {
+		return nil, err
+	}
+	spec, err := arch.Read(file)
+	if err != nil {
+		return nil, err
+	}
+	if r.tokenizer, err = tokenizer.FromGGUF(file, spec.Vocab); err != nil {
+		return nil, err
+	}
+	if err := r.checkUnusedData(); err != nil {
+		return nil, err
+	}
+	if err := r.encodeExamples(spec.Context); err != nil {
+		return nil, err
+	}
 	if err := r.buildNetwork(file); err != nil {
 		return nil, err
 	}
 	if err := restore(); err != nil {
 		return nil, err
 	}
-	if r.tokenizer, err = tokenizer.FromGGUF(file, r.net.Vocab); err != nil {
-		return nil, err
-	}
-	r.warnOfUnusedData()
 	return r, nil
 }
 
@@ -69,7 +80,7 @@ func (r *Run) readData(open llm.Opener) (err error) {
 	if r.preferences {
 		r.options.usePreferenceDefaults()
 	} else if r.options.isSet("beta") {
-		r.warnf("-beta is ignored, because the data has no preferences")
+		return errors.New("-beta has no effect, because the data has no preferences; leave it out")
 	}
 	return nil
 }
@@ -88,7 +99,7 @@ func readExamples(open llm.Opener, name string, copyTo io.Writer) ([]dataset.Exa
 }
 
 // splitData holds some examples out for validation, unless the job has a separate input for validation.
-func (r *Run) splitData() {
+func (r *Run) splitData() error {
 	o, hasInput := r.options, r.validation.examples != nil
 	wanted := int(o.Holdout * float64(len(r.train.examples)))
 	if !hasInput {
@@ -98,15 +109,16 @@ func (r *Run) splitData() {
 	switch {
 	case !o.isSet("holdout") || o.Holdout == 0:
 	case hasInput:
-		r.warnf("-holdout is ignored, because the job has the input validation")
+		return errors.New("-holdout has no effect, because the job has the input validation; leave one of them out")
 	case wanted == 0:
-		r.warnf("-holdout %v is less than one example, so nothing is validated", o.Holdout)
+		return fmt.Errorf("-holdout %v is less than one example; raise it, or pass 0", o.Holdout)
 	case wanted > maxHeldOut:
-		r.warnf("-holdout takes at most %d examples; give more with --input validation=FILE", maxHeldOut)
+		return fmt.Errorf("-holdout takes at most %d examples; give more with --input validation=FILE", maxHeldOut)
 	}
 	if o.isSet("batch") && o.Batch > len(r.train.examples) {
 		r.warnf("-batch %d exceeds the number of examples, which is %d", o.Batch, len(r.train.examples))
 	}
+	return nil
 }
 
 // buildNetwork puts the model on the device with a new adapter, for DPO if the data has preferences.
@@ -131,36 +143,6 @@ func (r *Run) buildNetwork(file *gguf.File) (err error) {
 
 func (r *Run) warnf(format string, args ...any) {
 	r.Warnings = append(r.Warnings, fmt.Sprintf(format, args...))
-}
-
-// warnOfUnusedData adds warnings about the parts of the data that training will ignore.
-func (r *Run) warnOfUnusedData() {
-	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
-	var total, unusedPreferences int
-	var unused lines.UnusedKeys
-	conversations := false
-	for _, s := range []split{r.train, r.validation} {
-		for _, e := range s.examples {
-			conversations = conversations || e.HasMessages()
-			unused.Add(encoder.UnusedKeys(e)...)
-			total++
-			if e.HasUnusedPreference() {
-				unusedPreferences++
-			}
-		}
-	}
-	if unusedPreferences > 0 {
-		r.warnf(`"chosen" and "rejected" are not used in %d of %d examples; `+
-			`to train on preferences, give two replies and their "prompt"`, unusedPreferences, total)
-	}
-	if keys := unused.String(); keys != "" && r.preferences {
-		r.warnf(`training on the preferences in "chosen" and "rejected", so these keys of the data are not used: %s`, keys)
-	} else if keys != "" {
-		r.warnf("these keys of the data are not used: %s", keys)
-	}
-	if conversations && r.tokenizer.Template == "" {
-		r.warnf("the model has no chat template, so messages are joined as plain text")
-	}
 }
 
 // maxHeldOut keeps validation cheap compared with training.

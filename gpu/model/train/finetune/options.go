@@ -15,16 +15,19 @@ import (
 // Signature is a marker string that meshctl looks for in a module's binary. It identifies a module that parses
 // Options and passes its inputs to Load, so meshctl can validate both before uploading the model. The string must
 // change whenever Options or Load changes what it accepts or allocates.
-const Signature = "finetune, reader 4 of models and datasets"
+const Signature = "finetune, reader 5 of models and datasets"
 
 // defaultBeta is the default strength with which DPO keeps a model close to its reference. TRL's DPOTrainer has the
 // same.
 const defaultBeta = 0.1
 
-// These defaults replace the usual ones when training on preferences. DPO's loss sums over a reply's tokens, so it
-// needs a lower learning rate. It also needs a greater length, because truncating a reply may remove the very part that
-// makes it better. The length is that of TRL's DPOTrainer.
-const preferenceRate, preferenceLength = 0.0001, 1024
+// preferenceRate is the default learning rate for preferences. It is lower, because DPO's loss sums over a reply.
+const preferenceRate = 0.0001
+
+// Without their flags, the steps and the length grow from these values until every example is seen whole.
+const leastSteps, leastLength, leastPreferenceLength = 100, 256, 1024
+
+const maxLength = 1 << 16
 
 // Options are the command-line arguments of the finetune module.
 type Options struct {
@@ -35,6 +38,7 @@ type Options struct {
 	Holdout              float64 // fraction of the examples for validation
 	Beta                 float64 // of DPO, for preferences; zero means 0.1
 	LoRA                 transformer.LoRAConfig
+	Ignore               string // keys of the data, separated by commas
 	// Kernels is the version of the kernel table that the device accepts. No flag sets it.
 	Kernels kernel.Version
 
@@ -45,7 +49,7 @@ type Options struct {
 // ParseOptions defines the flags of the finetune module in the given flag set, and parses args.
 func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	o = Options{
-		Steps: 100, Batch: 4, Length: 256, Rate: 0.001, Holdout: 0.05, Beta: defaultBeta,
+		Steps: leastSteps, Batch: 4, Length: leastLength, Rate: 0.001, Holdout: 0.05, Beta: defaultBeta,
 		LoRA: transformer.LoRAConfig{Rank: 8, Alpha: 16, Seed: 1},
 	}
 	o.register(set)
@@ -66,10 +70,11 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 
 // register defines the flags, with the current values as their defaults.
 func (o *Options) register(set *flag.FlagSet) {
-	set.IntVar(&o.Steps, "steps", o.Steps, "training steps in this run; 0 only measures the validation loss")
+	set.IntVar(&o.Steps, "steps", o.Steps,
+		"training steps in this run; 0 only measures the validation loss; the default grows to one epoch")
 	set.IntVar(&o.Batch, "batch", o.Batch, "examples in each step")
 	set.IntVar(&o.Length, "length", o.Length,
-		fmt.Sprint("maximum tokens in an example; longer ones are truncated; for preferences ", preferenceLength))
+		"maximum tokens in an example; longer ones are truncated; the default grows to the longest example")
 	set.Float64Var(&o.Rate, "rate", o.Rate, fmt.Sprint("learning rate; for preferences ", preferenceRate))
 	set.Float64Var(&o.Holdout, "holdout", o.Holdout,
 		"fraction of the examples, at most 64, to validate on if there is no validation input")
@@ -77,6 +82,7 @@ func (o *Options) register(set *flag.FlagSet) {
 	set.IntVar(&o.LoRA.Rank, "rank", o.LoRA.Rank, "LoRA rank")
 	set.Float64Var(&o.LoRA.Alpha, "alpha", o.LoRA.Alpha, "LoRA alpha; the adapter is scaled by alpha/rank")
 	set.Uint64Var(&o.LoRA.Seed, "seed", o.LoRA.Seed, "random seed")
+	set.StringVar(&o.Ignore, "ignore", o.Ignore, "keys of the data to leave out, separated by commas")
 	set.Var(&o.Math, "math", kernel.MathUsage)
 	set.Var(&o.Precision, "precision", kernel.PrecisionUsage)
 }
@@ -88,7 +94,7 @@ func (o *Options) lasting() (all []*flag.Flag) {
 	var set flag.FlagSet
 	o.register(&set)
 	set.VisitAll(func(f *flag.Flag) {
-		if f.Name != "steps" && f.Name != "math" {
+		if f.Name != "steps" && f.Name != "math" && f.Name != "ignore" {
 			all = append(all, f)
 		}
 	})
@@ -122,14 +128,14 @@ func (o *Options) usePreferenceDefaults() {
 		o.Rate = preferenceRate
 	}
 	if !o.isSet("length") {
-		o.Length = preferenceLength
+		o.Length = leastPreferenceLength
 	}
 }
 
 // check returns an error that names the flag of an option whose value is out of range.
 func (o Options) check() (err error) {
 	switch {
-	case o.Steps < 0 || o.Batch < 1 || o.Batch > 1<<16 || o.Length < 2 || o.Length > 1<<16:
+	case o.Steps < 0 || o.Batch < 1 || o.Batch > 1<<16 || o.Length < 2 || o.Length > maxLength:
 		err = errors.New("-steps must be at least 0, -batch between 1 and 65536, and -length between 2 and 65536")
 	case !(o.Holdout >= 0 && o.Holdout < 1):
 		err = errors.New("-holdout must be at least 0 and below 1")

@@ -22,7 +22,7 @@ func (r *Run) readStart(open llm.Opener, model *gguf.File) (restore func() error
 		return nil, err
 	case checkpoint != nil:
 		if adapter != nil {
-			r.warnf("the input adapter is ignored, because the checkpoint has its own")
+			return nil, errors.New("the checkpoint has its own adapter; leave out the input adapter or the checkpoint")
 		}
 		return r.startFromCheckpoint(checkpoint)
 	case adapter == nil:

@@ -43,7 +43,7 @@ func (o Options) Ignored(saved Plan) (warnings []string) {
 	o.flags.Visit(func(f *flag.Flag) {
 		if want[f.Name] != got[f.Name] {
 			warnings = append(warnings,
-				fmt.Sprintf("-%s %s is ignored, because the checkpoint has %v", f.Name, f.Value, got[f.Name]))
+				fmt.Sprintf("-%s %s has no effect, because the checkpoint has %v", f.Name, f.Value, got[f.Name]))
 		}
 	})
 	return warnings
