@@ -71,13 +71,17 @@ func (r *itemRequests) generateImage(ctx context.Context, items []filebatch.Item
 	q, item := r.image, items[0]
 	q.Prompt = strings.TrimSpace(r.prompt + " " + item.Text)
 	q.Seed += uint64(item.Repetition)
-	request, _ := json.Marshal(map[string]any{ // The guidance has been checked, so it is a finite number.
+	fields := map[string]any{
 		"model": r.model.Name, "prompt": q.Prompt, "negative_prompt": q.NegativePrompt, "seed": q.Seed,
 		"size": fmt.Sprintf("%dx%d", q.Width, q.Height), "steps": q.Steps, "guidance": q.Guidance,
-	})
-	body, ignored, err := r.api.Exchange(ctx, "/v1/images/generations", "application/json", bytes.NewReader(request))
+	}
+	if r.truncate {
+		fields["truncate"] = true
+	}
+	request, _ := json.Marshal(fields) // The guidance has been checked, so it is a finite number.
+	body, err := r.api.Post(ctx, "/v1/images/generations", "application/json", bytes.NewReader(request))
 	if refusal, ok := errors.AsType[*web.Error](err); ok && refusal.Code == openai.CodeRejectedImage {
-		r.reportIgnored(item, []string{"the prompt, because " + refusal.Message})
+		r.rejected <- fmt.Sprintf("%v: %s", item.Source, refusal.Message)
 		return []filebatch.Result{{Seed: &q.Seed, Rejected: true}}, nil
 	}
 	if err != nil {
@@ -91,10 +95,9 @@ func (r *itemRequests) generateImage(ctx context.Context, items []filebatch.Item
 	if err := json.Unmarshal(body, &response); err != nil {
 		return nil, err
 	}
-	r.reportIgnored(item, ignored)
 	name := imageName(item.Text, request)
 	err = durable.WriteFile(filepath.Join(r.folder, name), response.Data[0].PNG)
-	return []filebatch.Result{{Image: name, Seed: &q.Seed, Ignored: ignored}}, err
+	return []filebatch.Result{{Image: name, Seed: &q.Seed}}, err
 }
 
 // imageName returns the first words of a prompt and a hash of its request, so that a file keeps its name when lines are

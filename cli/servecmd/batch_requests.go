@@ -30,10 +30,10 @@ import (
 
 // itemRequests turns the items of `meshctl batch` into requests of the API, so that both give the same results.
 type itemRequests struct {
-	model   catalogue.Entry
-	api     openai.Local
-	waiting chan string // receives the reason whenever a request must wait for the mesh
-	ignored chan string // receives each part of an item that was not used
+	model    catalogue.Entry
+	api      openai.Local
+	waiting  chan string // receives the reason whenever a request must wait for the mesh
+	rejected chan string // receives each item that a safety checker has rejected
 
 	prompt, system, language string
 	temperature              float64
@@ -46,7 +46,7 @@ type itemRequests struct {
 
 func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, error) {
 	r := &itemRequests{
-		model: model, waiting: make(chan string), ignored: make(chan string),
+		model: model, waiting: make(chan string), rejected: make(chan string),
 		prompt: c.String("prompt"), system: c.String("system"),
 		language: c.String("language"), temperature: c.Float64("temperature"), maxTokens: c.Int("max-tokens"),
 		truncate: c.Bool("truncate"),
@@ -54,7 +54,7 @@ func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, erro
 	own := map[pipeline.Task][]string{
 		catalogue.Generation: {"column", "system", "temperature", "max-tokens"}, pipeline.Rerank: {"column", "truncate"},
 		pipeline.Embedding: {"column", "truncate"}, pipeline.Transcription: {"language", "temperature"},
-		pipeline.Images: {"column", "size", "steps", "guidance", "negative-prompt", "seed"},
+		pipeline.Images: {"column", "truncate", "size", "steps", "guidance", "negative-prompt", "seed"},
 	}[model.Task()]
 	switch {
 	case own == nil:
@@ -66,8 +66,11 @@ func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, erro
 		return nil, term.Usage("",
 			"batch: --temperature must be between 0 and 2, and --max-tokens and --max-replicas positive")
 	}
+	if slices.Contains(own, "column") {
+		own = append(own, "encoding")
+	}
 	for _, flag := range []string{
-		"column", "system", "temperature", "max-tokens", "truncate", "language",
+		"column", "encoding", "system", "temperature", "max-tokens", "truncate", "language",
 		"size", "steps", "guidance", "negative-prompt", "seed",
 	} {
 		if c.IsSet(flag) && !slices.Contains(own, flag) {
@@ -213,17 +216,10 @@ func (r *itemRequests) transcribe(ctx context.Context, items []filebatch.Item) (
 	head := io.LimitReader(&frame, int64(frame.Len()))
 	_ = form.Close()
 	upload := io.MultiReader(head, file, &frame)
-	body, ignored, err := r.api.Exchange(ctx, "/v1/audio/transcriptions", form.FormDataContentType(), upload)
+	body, err := r.api.Post(ctx, "/v1/audio/transcriptions", form.FormDataContentType(), upload)
 	if err != nil {
 		return nil, err
 	}
-	r.reportIgnored(items[0], ignored)
-	results := []filebatch.Result{{Ignored: ignored}}
+	results := make([]filebatch.Result, 1)
 	return results, json.Unmarshal(body, &results[0])
-}
-
-func (r *itemRequests) reportIgnored(item filebatch.Item, parts []string) {
-	for _, part := range parts {
-		r.ignored <- fmt.Sprintf("%v: %s", item.Source, part)
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/text/encoding"
 
 	"idlemesh/cli/internal/filebatch"
 	"idlemesh/cli/localnode"
@@ -40,13 +41,14 @@ func (t Commands) BatchCommand() *cli.Command {
 				Name: "column", Usage: "`NAME` of the column or field with the text",
 				DefaultText: "text, prompt, sentence or input",
 			},
+			encodingFlag("the input file"),
 			&cli.StringFlag{
 				Name: "prompt", Usage: "`TEXT` that precedes each item; a reranker's query; a question about each image",
 			},
 			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
 			&cli.Float64Flag{Name: "temperature", Usage: "Sampling temperature `T`; 0 is greedy"},
 			&cli.IntFlag{Name: "max-tokens", Usage: "Generate at most `N` tokens for each item"},
-			&cli.BoolFlag{Name: "truncate", Usage: "Cut texts that are too long for an embedding model or a reranker"},
+			&cli.BoolFlag{Name: "truncate", Usage: "Cut texts that are too long for an embedding, reranking or image model"},
 			&cli.StringFlag{Name: "language", Usage: "ISO 639-1 `CODE` of the recordings", DefaultText: "detected"},
 			&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "Use up to `N` replicas"},
 		}, imageFlags(), jobFlags("For each replica, ")),
@@ -126,13 +128,19 @@ func (t Commands) readItems(
 		return nil, term.Usage("", "batch: the results are JSON lines, so the name of %s must end in .jsonl", output)
 	}
 	images := model.Images != nil && !filebatch.IsTextFile(input)
-	if images && c.IsSet("column") {
-		return nil, term.Usage("", "batch: --column does not apply to images")
+	for _, flag := range []string{"column", "encoding"} {
+		if images && c.IsSet(flag) {
+			return nil, term.Usage("", "batch: --%s does not apply to images", flag)
+		}
+	}
+	encoding, err := readEncoding(c)
+	if err != nil {
+		return nil, err
 	}
 	if images || model.Task() == pipeline.Transcription {
 		items, err = filebatch.ListFiles(input, output)
 	} else {
-		items, err = filebatch.ReadTexts(input, c.String("column"), t.State)
+		items, err = filebatch.ReadTexts(input, c.String("column"), encoding, t.State)
 	}
 	if err != nil || len(items) == 0 {
 		return nil, term.Usage("", "batch: %s: %v", input, cmp.Or(err, errors.New("it has no items")))
@@ -175,9 +183,9 @@ func (t Commands) runBatch(
 						scr.Close()
 						t.State("waiting", reason)
 					}
-				case notice := <-requests.ignored:
+				case notice := <-requests.rejected:
 					scr.Close()
-					t.State("ignored", notice)
+					t.State("rejected", notice)
 				case <-time.After(200 * time.Millisecond):
 					n := total - b.Left()
 					scr.At("items", uint64(n), uint64(total), fmt.Sprintf("%d of %d", n, total))
@@ -209,4 +217,22 @@ func (t Commands) reportBatch(c *cli.Context, v batchSummary, failures []string)
 	}
 	return &term.Refusal{Status: 1, Next: "correct them and repeat the command, which keeps the other results",
 		Text: fmt.Sprintf("batch: %d of %d items failed; %s has the error of each", v.Failed, v.Items, v.Output)}
+}
+
+func encodingFlag(text string) cli.Flag {
+	return &cli.StringFlag{
+		Name: "encoding", Usage: "`NAME` of the encoding of " + text + ", such as windows-1252", DefaultText: "utf-8",
+	}
+}
+
+// readEncoding returns the encoding that --encoding names, or nil.
+func readEncoding(c *cli.Context) (encoding.Encoding, error) {
+	if !c.IsSet("encoding") {
+		return nil, nil
+	}
+	e, err := term.ParseEncoding(c.String("encoding"))
+	if err != nil {
+		return nil, term.Usage("", "%s--encoding: %v", term.Prefix(term.CommandName(c)), err)
+	}
+	return e, nil
 }

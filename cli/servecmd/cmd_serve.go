@@ -52,6 +52,7 @@ func (t Commands) ServeCommand() *cli.Command {
 		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
 		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"},
 		&cli.BoolFlag{Name: "fetch-images", Usage: "Download images that requests name by public URLs"},
+		&cli.StringSliceFlag{Name: "ignore-field", Usage: "Drop the field `NAME` of requests, instead of refusing it"},
 		traceFlag())
 	flags = append(flags, jobFlags("For each replica, ")...)
 	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C",
@@ -153,7 +154,10 @@ func (s *server) run(ctx context.Context) error {
 		defer lend(lenderDir(s.catalogue.Home, s.mesh.Client), s.pool, s.cfg.Log)()
 	}
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
-	api := openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log, FetchImages: s.c.Bool("fetch-images")}
+	api := openai.API{
+		Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log,
+		FetchImages: s.c.Bool("fetch-images"), Ignore: s.c.StringSlice("ignore-field"),
+	}
 	batches, runBatches, err := s.openBatches(api)
 	if err != nil {
 		return fmt.Errorf("serve: read the stored batches: %w", err)

@@ -27,8 +27,6 @@ type Result struct {
 	Seed  *uint64 `json:"seed,omitempty"`
 	// Rejected says that a safety checker has flagged the image. Another attempt would cost as much and end alike.
 	Rejected bool `json:"rejected,omitempty"`
-	// Ignored names the parts of the item that were not used, such as a second audio track.
-	Ignored []string `json:"ignored,omitempty"`
 }
 
 // An outputLine has a key, which is a hash of the model, its settings and the item's content.

@@ -165,7 +165,7 @@ func (e *Engine) advance(r *request) (result protocol.Result, tokens int, err er
 		if task.Image == nil || e.model.images == nil {
 			return e.compute(task)
 		}
-		if r.image, err = e.startImage(*task.Image); err != nil {
+		if r.image, err = e.startImage(*task.Image, task.WholePrompts); err != nil {
 			return result, 0, err
 		}
 	}

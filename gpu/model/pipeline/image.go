@@ -1,6 +1,9 @@
 package pipeline
 
 import (
+	"errors"
+	"fmt"
+
 	"idlemesh/gpu/model/internal/imagegen"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/protocol"
@@ -17,8 +20,11 @@ type imageRun struct {
 }
 
 // startImage begins the steps of a request. No other image may be in progress, since they share the graph's variables.
-func (e *Engine) startImage(q protocol.ImageRequest) (*imageRun, error) {
+func (e *Engine) startImage(q protocol.ImageRequest, wholePrompts bool) (*imageRun, error) {
 	run, err := e.model.images.Prepare(q)
+	if err == nil && wholePrompts {
+		err = requireWhole(run.Notes)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -31,6 +37,20 @@ func (e *Engine) startImage(q protocol.ImageRequest) (*imageRun, error) {
 		return nil, err
 	}
 	return &imageRun{run, execution}, nil
+}
+
+// requireWhole returns an error if a run would not use all of its prompts.
+func requireWhole(n protocol.ImageNotes) error {
+	const cut = "the model reads only the first %d tokens of the %s; shorten it, or set truncate to cut it"
+	switch {
+	case n.PromptCutAt > 0:
+		return fmt.Errorf(cut, n.PromptCutAt, "prompt")
+	case n.NegativeCutAt > 0:
+		return fmt.Errorf(cut, n.NegativeCutAt, "negative prompt")
+	case n.NegativeUnused:
+		return errors.New("the model uses no negative prompt at this guidance; omit it, or set truncate to drop it")
+	}
+	return nil
 }
 
 // continueImage runs some steps of an image. It returns nil if steps remain.

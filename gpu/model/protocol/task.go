@@ -17,7 +17,7 @@ const InferSignature = "infer, protocol 1 of meshctl serve"
 // MaxTask limits the size of an encoded Task or Result.
 const MaxTask = 65 << 20
 
-// A Task asks a model for one Result. Exactly one of its fields is set.
+// A Task asks a model for one Result. Exactly one of its pointers is set.
 type Task struct {
 	_       struct{} `cbor:",toarray"`
 	Texts   *Texts
@@ -25,6 +25,8 @@ type Task struct {
 	Tensors *Tensors
 	// Image follows the other fields as a second CBOR item, so that their encoding suits every release.
 	Image *ImageRequest `cbor:"-"`
+	// WholePrompts refuses an Image whose prompts would be cut or unused. If it is set, it follows as a third item.
+	WholePrompts bool `cbor:"-"`
 }
 
 // Texts asks an embedding model for a vector for each text, or a reranker for a score.
@@ -101,9 +103,14 @@ type Segment struct {
 	Tokens     []int32
 }
 
+const cborTrue = 0xf5
+
 // EncodeTask returns a task in CBOR after its length, so that the receiver of its parts can tell when it has all.
 func EncodeTask(t Task) []byte {
 	b := marshalPair(&t, t.Image)
+	if t.WholePrompts && t.Image != nil {
+		b = append(b, cborTrue)
+	}
 	return append(binary.LittleEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...)
 }
 
@@ -117,7 +124,7 @@ func TaskSize(prefix []byte) (size int, ok bool) {
 
 // DecodeTask parses the result of EncodeTask.
 func DecodeTask(b []byte) (t Task, err error) {
-	err = unmarshalPair(b[min(4, len(b)):], &t, &t.Image)
+	err = unmarshalItems(b[min(4, len(b)):], &t, &t.Image, &t.WholePrompts)
 	return t, err
 }
 
@@ -126,7 +133,7 @@ func EncodeResult(r Result) []byte { return marshalPair(&r, r.Image) }
 
 // DecodeResult parses the result of EncodeResult.
 func DecodeResult(b []byte) (r Result, err error) {
-	err = unmarshalPair(b, &r, &r.Image)
+	err = unmarshalItems(b, &r, &r.Image)
 	return r, err
 }
 
@@ -140,10 +147,14 @@ func marshalPair[T any](first any, second *T) []byte {
 	return append(b, rest...)
 }
 
-func unmarshalPair(b []byte, first, second any) error {
+// unmarshalItems decodes a sequence of CBOR items, of which only the first is required.
+func unmarshalItems(b []byte, first any, further ...any) error {
+	if len(further) == 0 {
+		return cbor.Unmarshal(b, first)
+	}
 	rest, err := cbor.UnmarshalFirst(b, first)
 	if err != nil || len(rest) == 0 {
 		return err
 	}
-	return cbor.Unmarshal(rest, second)
+	return unmarshalItems(rest, further[0], further[1:]...)
 }

@@ -105,15 +105,6 @@ type bufferedResponse struct {
 	header http.Header
 }
 
-// ignored returns the names that reportIgnored has put in the header.
-func (w *bufferedResponse) ignored() (names []string) {
-	for _, quoted := range w.header.Values(ignoredHeader) {
-		name, _ := strconv.Unquote(quoted) // The quoting is valid.
-		names = append(names, name)
-	}
-	return names
-}
-
 func (w *bufferedResponse) Header() http.Header { return w.header }
 func (*bufferedResponse) WriteHeader(int)       {}
 
@@ -134,7 +125,7 @@ func (b *Batches) execute(
 	}
 	switch {
 	case err == nil:
-		return batch.Answer{Status: 200, Body: w.Bytes(), Ignored: w.ignored(), Usage: b.usageOf(w.Bytes())}, nil
+		return batch.Answer{Status: 200, Body: w.Bytes(), Usage: b.usageOf(w.Bytes())}, nil
 	case wire.Is(err, wire.NoMatch) && !errors.Is(err, replica.ErrEmptyMesh): // Providers may return within the day.
 		return batch.Answer{}, fmt.Errorf("%w; %w", err, batch.ErrUnrunnable)
 	case errors.Is(err, replica.ErrNoNode), errors.Is(err, replica.ErrFull), wire.Is(err, wire.Funds),
@@ -201,7 +192,7 @@ func retention(param string, seconds int) (time.Duration, error) {
 
 func (b *Batches) create(w http.ResponseWriter, r *http.Request) error {
 	var q batchRequest
-	if err := read(w, r, &q); err != nil {
+	if err := b.cfg.API.read(w, r, &q); err != nil {
 		return err
 	}
 	key := web.KeyOf(r)

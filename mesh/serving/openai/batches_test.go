@@ -39,7 +39,8 @@ func (s *server) uploadFile(t *testing.T, key, purpose, content string) (status 
 func (s *server) startBatch(t *testing.T, key, endpoint string, fields ...string) (batch any) {
 	var lines string
 	for i, f := range fields {
-		lines += fmt.Sprintf(`{"custom_id":"r%d","method":"POST","url":%q,"body":%s}`+"\r\n\n", i, endpoint, with(f))
+		lines += fmt.Sprintf(`{"custom_id":"r%d","method":"POST","url":%q,"body":%s}`+"\r\n\n", i, endpoint,
+			with("POST "+endpoint, f))
 	}
 	_, file := s.uploadFile(t, key, "batch", "\ufeff"+lines)
 	_, all := s.send(
@@ -74,7 +75,7 @@ func TestBatchAnswersAndBillsEachEndpoint(t *testing.T) {
 		batch, results, errors := s.await(
 			t,
 			key,
-			s.startBatch(t, key, endpoint, `"seed":1`, `"model":"none"`, `"seed":2`),
+			s.startBatch(t, key, endpoint, `"user":"a"`, `"model":"none"`, `"user":"b"`),
 		)
 		first, _ := at(results, "0 response body usage cost").(float64)
 		second, _ := at(results, "1 response body usage cost").(float64)
@@ -143,11 +144,11 @@ func TestBatchStopsAtTheCapAndRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestBatchResultNamesIgnoredFields(t *testing.T) {
+func TestBatchRefusesAnUnknownField(t *testing.T) {
 	s := newServer(t)
-	_, results, _ := s.await(t, "", s.startBatch(t, "", "/v1/completions", `"temprature":0`))
-	if got := fmt.Sprint(at(results, "0 response ignored")); got != "[input messages temprature]" {
-		t.Errorf("the result names %s", got)
+	_, results, errors := s.await(t, "", s.startBatch(t, "", "/v1/chat/completions", `"temprature":0`))
+	if got := at(errors, "0 response body error param"); len(results) > 0 || got != "temprature" {
+		t.Errorf("got %v and %v", results, errors)
 	}
 }
 

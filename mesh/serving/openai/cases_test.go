@@ -365,19 +365,20 @@ func TestStreamsEndWithTheirOwnErrorShape(t *testing.T) {
 	for route, path := range map[string][2]string{responses: {"response status", "failed"}, messages: {"error type",
 		"rate_limit_error"}} {
 		key := must(s.keys.Add(apikey.Key{Name: route, Cap: 5}))
-		w, all := s.send(t, route, key, with(`"max_tokens":150,"stream":true,"logit_bias":{"2":-100,"1":-100}`))
+		w, all := s.send(t, route, key, with(route, `"max_tokens":150,"stream":true,"logit_bias":{"2":-100,"1":-100}`))
 		if w.Code != 200 || at(all[len(all)-1], path[0]) != path[1] {
 			t.Errorf("%s: %d, %v", route, w.Code, all[len(all)-1])
 		}
 	}
 }
 
-func TestWhatIsIgnoredIsNamed(t *testing.T) {
-	w, _ := newServer(t).send(t, chat, "", `{"model":"m","max_tokens":1,"novelty":1,"user":"u",`+hi+
-		`,"response_format":{"type":"json_object","schema":{"contains":{}}}}`)
-	if got := fmt.Sprint(w.Header().Values("Idlemesh-Ignored")); w.Code != 200 ||
-		got != `["novelty" "schema keyword contains"]` {
-		t.Errorf("%d, %s", w.Code, got)
+func TestSchemaThatCannotBeEnforcedIsRefused(t *testing.T) {
+	for schema, want := range map[string]int{`{"contains":{}}`: 400, `{"type":"string","format":"path"}`: 200} {
+		w, _ := newServer(t).send(t, chat, "", `{"model":"m","max_tokens":1,"user":"u",`+hi+
+			`,"response_format":{"type":"json_object","schema":`+schema+`}}`)
+		if w.Code != want {
+			t.Errorf("%s: %d, %s", schema, w.Code, w.Body)
+		}
 	}
 }
 

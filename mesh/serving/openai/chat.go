@@ -72,7 +72,7 @@ type function struct {
 
 func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 	q := chatRequest{options: defaults(), Parallel: true, AddPrompt: true}
-	if err := readFields(w, r, &q); err != nil {
+	if err := a.readFields(w, r, &q); err != nil {
 		return err
 	}
 	g := &generation{options: q.options, reasoning: q.Reasoning.reasoning()}
@@ -91,7 +91,7 @@ func (q *chatRequest) addOptions(g *generation) (err error) {
 	if q.Logprobs {
 		g.logprobs = 1 + q.TopLogprobs
 	} else if q.TopLogprobs > 0 {
-		g.ignored = append(g.ignored, "top_logprobs")
+		return invalid("top_logprobs", "needs logprobs set to true")
 	}
 	if q.Effort != "" {
 		g.reasoning.param, g.reasoning.effort = "reasoning_effort", q.Effort

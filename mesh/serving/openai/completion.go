@@ -85,7 +85,6 @@ func (a API) prepare(w http.ResponseWriter, r *http.Request, g *generation) (p p
 	if err == nil && len(p.images) > 0 {
 		err = a.addImages(r, g, model, p)
 	}
-	reportIgnored(w, g.ignored)
 	return p, err
 }
 

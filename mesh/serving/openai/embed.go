@@ -34,7 +34,7 @@ var tokenLists = regexp.MustCompile(`^\[\s*\[`)
 func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 	var q embedRequest
 	var raw struct{ Input json.RawMessage }
-	if err := read(w, r, &q, &raw); err != nil {
+	if err := a.read(w, r, &q, &raw); err != nil {
 		return err
 	} else if !q.OwnTokens && tokenLists.Match(raw.Input) {
 		return invalid("input", "these token IDs may come from another model's tokenizer, so send text; in LangChain, "+
@@ -51,9 +51,6 @@ func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 	var vectors [][]float32
 	var used taskUsage
 	if model.Pipeline == nil {
-		if q.Truncate { // A language model refuses a text that is too long.
-			reportIgnored(w, []string{"truncate"})
-		}
 		vectors, used, err = a.lastHiddenStates(r, q.Model, requests)
 	} else {
 		texts := protocol.Texts{Truncate: q.Truncate}

@@ -53,12 +53,11 @@ var unsupported = map[string][]string{
 
 func isNull(v json.RawMessage) bool { return len(v) == 0 || string(v) == "null" }
 
-// readFields decodes the JSON body of a request for text into the struct q, and reports the fields that q lacks as
-// ignored. A field that is listed as unsupported is refused instead, unless its value is neutral, and is never
-// reported.
-func readFields(w http.ResponseWriter, r *http.Request, q any) error {
+// readFields decodes the JSON body of a request for text into the struct q, and refuses the fields that q lacks. A
+// field that is listed as unsupported may have a neutral value.
+func (a API) readFields(w http.ResponseWriter, r *http.Request, q any) error {
 	var fields map[string]json.RawMessage
-	ignored, err := decodeBody(w, r, q, &fields)
+	unknown, err := decodeBody(w, r, q, &fields)
 	if err != nil {
 		return err
 	}
@@ -66,12 +65,12 @@ func readFields(w http.ResponseWriter, r *http.Request, q any) error {
 		delete(fields, f.Tag.Get("json"))
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		if rule := unsupported[name]; rule != nil && !isNeutral(name, fields[name], rule[1:]) {
+		if rule := unsupported[name]; rule != nil && !isNeutral(name, fields[name], rule[1:]) &&
+			!slices.Contains(a.Ignore, name) {
 			return invalid(name, "is not supported; %s", rule[0])
 		}
 	}
-	reportIgnored(w, slices.DeleteFunc(ignored, func(name string) bool { return unsupported[name] != nil }))
-	return nil
+	return a.refuseUnused(slices.DeleteFunc(unknown, func(name string) bool { return unsupported[name] != nil }))
 }
 
 func isNeutral(name string, value json.RawMessage, neutral []string) bool {

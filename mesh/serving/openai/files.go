@@ -27,7 +27,7 @@ func (b *Batches) upload(w http.ResponseWriter, r *http.Request) error {
 			_, err := io.Copy(to, content)
 			return err
 		}))
-		reportIgnored(w, unusedValues(u.Values, "purpose", "expires_after[seconds]", "expires_after[anchor]"))
+		err = cmp.Or(err, b.cfg.API.refuseUnused(unusedValues(u.Values, "purpose", "expires_after[seconds]")))
 		seconds, badNumber := strconv.Atoi(cmp.Or(u.Get("expires_after[seconds]"), "0"))
 		switch {
 		case err != nil:

@@ -37,6 +37,7 @@ type imageRequest struct {
 	Stream         bool   `json:"stream"`
 
 	NegativePrompt string   `json:"negative_prompt"`
+	Truncate       bool     `json:"truncate"`
 	Seed           *int64   `json:"seed"`
 	Steps          *int     `json:"steps"`
 	InferenceSteps *int     `json:"num_inference_steps"`
@@ -82,14 +83,14 @@ func (q imageRequest) tasks(spec *pipeline.ImageSpec) (tasks []protocol.Task, _ 
 	for i := range *cmp.Or(q.N, new(1)) {
 		image := first
 		image.Seed += uint64(i)
-		tasks = append(tasks, protocol.Task{Image: &image})
+		tasks = append(tasks, protocol.Task{Image: &image, WholePrompts: !q.Truncate})
 	}
 	return tasks, nil
 }
 
 func (a API) generateImages(w http.ResponseWriter, r *http.Request) error {
 	var q imageRequest
-	if err := read(w, r, &q); err != nil {
+	if err := a.read(w, r, &q); err != nil {
 		return err
 	}
 	model, err := a.modelFor(r, q.Model, pipeline.Images)
@@ -114,7 +115,6 @@ func (a API) generateImages(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		reportIgnored(w, unusedOfImage(result.Image.Notes))
 		images = append(images, q.describe(file, tasks[i].Image.Seed))
 	}
 	web.JSON(w, 200, object{
@@ -162,18 +162,4 @@ func imageParameters(model *catalogue.Entry, q protocol.ImageRequest) string {
 	}
 	return text + fmt.Sprintf("Steps: %d, CFG scale: %g, Seed: %d, Size: %dx%d, Model hash: %.10s, Model: %s",
 		q.Steps, q.Guidance, q.Seed, q.Width, q.Height, model.Hash, model.Name)
-}
-
-// unusedOfImage names the parts of the prompts that had no effect on an image, for the header Idlemesh-Ignored.
-func unusedOfImage(n protocol.ImageNotes) (names []string) {
-	if n.PromptCutAt > 0 {
-		names = append(names, fmt.Sprintf("prompt (after token %d)", n.PromptCutAt))
-	}
-	if n.NegativeCutAt > 0 {
-		names = append(names, fmt.Sprintf("negative_prompt (after token %d)", n.NegativeCutAt))
-	}
-	if n.NegativeUnused {
-		names = append(names, "negative_prompt")
-	}
-	return names
 }

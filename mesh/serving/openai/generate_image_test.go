@@ -83,12 +83,17 @@ func TestImageWhoseReplyIsLostIsChargedOnce(t *testing.T) {
 	}
 }
 
-func TestUnusedPartsOfAnImageRequestAreNamed(t *testing.T) {
+func TestPromptIsCutOnlyOnRequest(t *testing.T) {
 	s := newTaskServer(t)
-	const body = `{"model":"images","prompt":"a a a a a a a","negative_prompt":"red","style":"vivid"}`
-	got := s.do(generations, strings.NewReader(body)).Header().Values(ignoredHeader)
-	if want := []string{`"style"`, `"prompt (after token 6)"`, `"negative_prompt"`}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	for fields, want := range map[string]string{
+		`"prompt":"a a a a a a a"`:                                         "only the first 6 tokens of the prompt",
+		`"prompt":"a","negative_prompt":"red"`:                             "uses no negative prompt",
+		`"prompt":"a a a a a a a","negative_prompt":"red","truncate":true`: "b64_json",
+	} {
+		w := s.do(generations, strings.NewReader(`{"model":"images",`+fields+`}`))
+		if !strings.Contains(w.Body.String(), want) || (w.Code == 400) == (want == "b64_json") {
+			t.Errorf("%s: %d, %.200s", fields, w.Code, w.Body)
+		}
 	}
 }
 
@@ -108,7 +113,7 @@ func TestImageRefusals(t *testing.T) {
 		`"stream":true`:                     "stream: is not supported",
 		`"model":"bert"`:                    "send its requests to /v1/embeddings",
 	} {
-		w := s.do(generations, strings.NewReader(`{"model":"images","prompt":"a",`+fields+`}`))
+		w := s.do(generations, strings.NewReader(merged(`"model":"images","prompt":"a"`, fields)))
 		if w.Code != 400 || !strings.Contains(w.Body.String(), want) {
 			t.Errorf("%s: got %d %s, want %q", fields, w.Code, w.Body, want)
 		}

@@ -36,8 +36,6 @@ type generation struct {
 	reasoning  reasoning
 	logprobs   int  // alternatives for each token, plus one; zero means none
 	onlyCount  bool // the request asks for the length of its prompt
-	// The ignored field names the parts of the request that have no effect, for the response's header.
-	ignored []string
 }
 
 // A tool is a function that the model may call.
@@ -240,8 +238,8 @@ func (p *plan) grammar(g *generation, c output.Constraint) (schema, steps []byte
 	s := &p.syntax
 	s.Constrained = slices.ContainsFunc(s.Tools, func(t output.Tool) bool { return t.Strict })
 	err = checkStrictTools(s.Tools)
-	if g.format.strict && c.Schema != nil {
-		err = cmp.Or(err, checkStrict(g.format.param, "", c.Schema))
+	if c.Schema != nil {
+		err = cmp.Or(err, checkEnforced(g.format.param, "", g.format.strict, c.Schema))
 	}
 	if s.Constrained = s.Constrained || c.MustCall || c.Schema != nil || c.Pattern != ""; err != nil || !s.Constrained {
 		return nil, nil, err
@@ -250,12 +248,8 @@ func (p *plan) grammar(g *generation, c output.Constraint) (schema, steps []byte
 		return nil, nil, invalid(cmp.Or(g.format.param, "tools"), "a message that is continued cannot be constrained")
 	}
 	all := s.Grammar(c)
-	start, err := grammar.CompileSteps(all)
-	if err != nil {
+	if _, err := grammar.CompileSteps(all); err != nil {
 		return nil, nil, invalid(cmp.Or(g.format.param, "tools"), "%v", err)
-	}
-	for _, keyword := range start.Unsupported() {
-		g.ignored = append(g.ignored, "schema keyword "+keyword)
 	}
 	if len(s.Tools) == 0 && c.Schema != nil && c.Thought[0] == "" && s.Thinking == "" {
 		return c.Schema, nil, nil
@@ -273,14 +267,16 @@ func checkStrictTools(tools []output.Tool) error {
 			names, schemas = append(names, t.Name), append(schemas, t.Parameters)
 		}
 	}
-	checkUpTo := func(i int) error { return checkStrict("tools", "function "+names[i]+": ", schemas[:i+1]...) }
+	checkUpTo := func(i int) error {
+		return checkEnforced("tools", "function "+names[i]+": ", true, schemas[:i+1]...)
+	}
 	if len(names) == 0 || checkUpTo(len(names)-1) == nil {
 		return nil
 	}
 	return checkUpTo(sort.Search(len(names)-1, func(i int) bool { return checkUpTo(i) != nil }))
 }
 
-func checkStrict(param, subject string, schemas ...json.RawMessage) error {
+func checkEnforced(param, subject string, withFormats bool, schemas ...json.RawMessage) error {
 	var steps []grammar.Step
 	for _, schema := range schemas {
 		steps = append(steps, grammar.Step{Schema: schema, Next: []int{grammar.End}})
@@ -288,8 +284,12 @@ func checkStrict(param, subject string, schemas ...json.RawMessage) error {
 	start, err := grammar.CompileSteps(steps)
 	if err != nil {
 		return invalid(param, "%s%v", subject, err)
-	} else if keywords := start.Unsupported(); len(keywords) > 0 {
-		return invalid(param, "%sthe schema uses %.300s, which cannot be enforced; remove that, or set strict to false",
+	}
+	keywords := slices.DeleteFunc(start.Unsupported(), func(keyword string) bool {
+		return !withFormats && strings.HasPrefix(keyword, "format ") // JSON Schema takes a format for an annotation.
+	})
+	if len(keywords) > 0 {
+		return invalid(param, "%sthe schema uses %.300s, which cannot be enforced; remove that",
 			subject, strings.Join(keywords, ", "))
 	}
 	return nil

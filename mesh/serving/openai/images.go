@@ -30,10 +30,14 @@ type imageFields struct {
 	URL    imageSource `json:"image_url"`
 	Source imageSource `json:"source"`
 	Detail string      `json:"detail"`
+	FileID string      `json:"file_id"` // is known only so that its refusal can give advice
 }
 
 // An imageSource decodes OpenAI's image_url or Anthropic's source. A string stands for the URL.
-type imageSource struct{ URL, Detail, Data string }
+type imageSource struct {
+	URL, Detail, Data string
+	FileID            string `json:"file_id"`
+}
 
 func (s *imageSource) UnmarshalJSON(b []byte) error {
 	type plain imageSource
@@ -141,9 +145,6 @@ func (ld *imageLoader) add(ctx context.Context, source string) error {
 	p, r := ld.model.Images, ld.request
 	image := protocol.Image{Width: file.Width, Height: file.Height}
 	image.LowDetail = detail == "low" && p.Method == imageproc.Tiles
-	if (detail == "original" || detail == "low" && !image.LowDetail) && !slices.Contains(ld.ignored, "detail") {
-		ld.ignored = append(ld.ignored, "detail")
-	}
 	plan, err := p.Plan(file.Size, image.LowDetail)
 	if err != nil {
 		return err

@@ -124,7 +124,8 @@ func TestImageRequests(t *testing.T) {
 		}
 	}
 	_, first := s.send(t, responses, "", asking(responses, "v", small))
-	w, next := s.send(t, responses, "", with(fmt.Sprintf(`"model":"v","previous_response_id":%q`, at(first[0], "id"))))
+	w, next := s.send(t, responses, "",
+		with(responses, fmt.Sprintf(`"model":"v","previous_response_id":%q`, at(first[0], "id"))))
 	if cached, _ := at(next[0], "usage input_tokens_details cached_tokens").(float64); cached < 160 {
 		t.Errorf("the image of the previous response is not reused: %s", w.Body)
 	}

@@ -120,7 +120,9 @@ func (a API) infer(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return invalid("", "%v", err)
 	}
-	reportIgnored(w, q.Ignored)
+	if err := a.refuseUnused(q.Ignored); err != nil {
+		return err
+	}
 	var used taskUsage
 	results, err := a.run(r, e.Name, &used, protocol.Task{Tensors: &q.Tensors})
 	if err != nil {

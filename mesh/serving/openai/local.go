@@ -23,25 +23,16 @@ func NewLocal(pool *replica.Pool, log *slog.Logger, charge func(apikey.Picocredi
 // Post returns the body of a route's response. The error is a *web.Error with status 400 or 413 if the request is at
 // fault.
 func (l Local) Post(ctx context.Context, route, contentType string, body io.Reader) ([]byte, error) {
-	response, _, err := l.Exchange(ctx, route, contentType, body)
-	return response, err
-}
-
-// Exchange posts a request to a route within this process. It returns the response's body, and the ignored fields that
-// the header Idlemesh-Ignored would name. Its errors are as in Post.
-func (l Local) Exchange(
-	ctx context.Context, route, contentType string, body io.Reader,
-) (response []byte, ignored []string, _ error) {
 	h, w := l.api.routes()["POST "+route], &bufferedResponse{header: http.Header{}}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, route, body)
 	if h == nil || err != nil {
-		return nil, nil, fmt.Errorf("no route for POST %s", route)
+		return nil, fmt.Errorf("no route for POST %s", route)
 	}
 	r.Header.Set("Content-Type", contentType)
 	if err = h(w, r); err == nil {
-		return w.Bytes(), w.ignored(), nil
+		return w.Bytes(), nil
 	} else if e := l.api.httpError(r, err); e.Status == http.StatusBadRequest {
-		return nil, nil, e
+		return nil, e
 	}
-	return nil, nil, err
+	return nil, err
 }

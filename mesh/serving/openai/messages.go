@@ -43,9 +43,9 @@ type messagesRequest struct {
 	OutputFormat schemaFormat `json:"output_format"`
 }
 
-func readMessages(w http.ResponseWriter, r *http.Request) (*generation, error) {
+func (a API) readMessages(w http.ResponseWriter, r *http.Request) (*generation, error) {
 	q := messagesRequest{commonOptions: defaults().commonOptions}
-	err := readFields(w, r, &q)
+	err := a.readFields(w, r, &q)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func readMessages(w http.ResponseWriter, r *http.Request) (*generation, error) {
 }
 
 func (a API) messages(w http.ResponseWriter, r *http.Request) error {
-	g, err := readMessages(w, r)
+	g, err := a.readMessages(w, r)
 	if err != nil {
 		return err
 	} else if g.MaxTokens == nil {
@@ -71,7 +71,7 @@ func (a API) messages(w http.ResponseWriter, r *http.Request) error {
 
 // countTokens asks a replica for the length of a prompt, because only replicas load the model's tokenizer.
 func (a API) countTokens(w http.ResponseWriter, r *http.Request) error {
-	g, err := readMessages(w, r)
+	g, err := a.readMessages(w, r)
 	if err != nil {
 		return err
 	}

@@ -45,6 +45,8 @@ type API struct {
 	Batches *Batches
 	// FetchImages lets requests name images by public HTTP URLs, which this process then downloads.
 	FetchImages bool
+	// Ignore lists the unknown fields that requests may have, by the names that their refusals give.
+	Ignore []string
 
 	templates *templates
 	responses *responseStore
@@ -104,8 +106,10 @@ func (a API) Mount(s *web.Server) {
 
 func (a API) withErrors(h handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		reportUnusedQuery(w, r)
-		err := h(w, r)
+		err := a.refuseUnusedQuery(r)
+		if err == nil {
+			err = h(w, r)
+		}
 		if err == nil {
 			return
 		}

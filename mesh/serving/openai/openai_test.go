@@ -214,10 +214,25 @@ func (s *server) send(t *testing.T, route, key, body string) (w *httptest.Respon
 }
 
 // The "with" helper returns a request body that is valid for every route and has the given additional fields.
-func with(fields string) string {
-	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user",` +
-		`"content":"a question of more than a page"}],` +
-		fields + `}`
+func with(route, fields string) string {
+	const question = `[{"role":"user","content":"a question of more than a page"}]`
+	defaults := map[string]string{
+		chat:      `"seed":1,"max_tokens":8,"messages":` + question,
+		messages:  `"seed":1,"max_tokens":8,"messages":` + question,
+		text:      `"seed":1,"max_tokens":8,"prompt":"a"`,
+		responses: `"seed":1,"max_tokens":8,"input":"a"`,
+		embed:     `"input":"a"`,
+	}
+	return merged(`"model":"m"`, defaults[route], fields)
+}
+
+// merged returns a JSON object with some members, of which later ones replace earlier ones.
+func merged(members ...string) string {
+	all := map[string]json.RawMessage{}
+	for _, m := range members {
+		must(0, json.Unmarshal([]byte("{"+m+"}"), &all))
+	}
+	return string(must(json.Marshal(all)))
 }
 
 const tools = `"max_tokens":150,"tools":[{"function":{"name":"other"}},{"function":{"name":"f",` +
@@ -272,18 +287,18 @@ var requests = []struct {
 func TestRequests(t *testing.T) {
 	s := newServer(t)
 	for _, tc := range requests {
-		w, all := s.send(t, tc.route, "", with(tc.fields))
+		w, all := s.send(t, tc.route, "", with(tc.route, tc.fields))
 		if got := fmt.Sprint(at(all[len(all)-1], tc.path)); w.Code != tc.status || got != tc.want ||
 			(w.Code == 429) != (w.Header().Get("Retry-After") != "") {
 			t.Errorf("%s %s: %d %s; want %d and %s %q",
 				tc.route, tc.fields, w.Code, w.Body, tc.status, tc.path, tc.want)
 		}
 		if tc.status == 200 && tc.fields != "" {
-			s.conforms(t, schemas[tc.route][0], with(tc.fields))
+			s.conforms(t, schemas[tc.route][0], with(tc.route, tc.fields))
 		}
 	}
 	for size, want := range map[int]int{replica.MaxRequest: 400, maxBody: 413} {
-		if w, _ := s.send(t, text, "", with(`"prompt":"`+strings.Repeat("x", size)+`"`)); w.Code != want {
+		if w, _ := s.send(t, text, "", with(text, `"prompt":"`+strings.Repeat("x", size)+`"`)); w.Code != want {
 			t.Errorf("a prompt of %d bytes: %d, want %d", size, w.Code, want)
 		}
 	}
@@ -335,16 +350,16 @@ func TestKeys(t *testing.T) {
 		must(s.keys.Add(apikey.Key{Name: "b", Cap: 10}))
 	for i, key := range []string{a, a, b} {
 		if _, all := s.send(t, chat, key,
-			with(`"n":1`)); (at(all, "0 usage prompt_tokens_details cached_tokens") != 0.0) != (i == 1) {
+			with(chat, `"n":1`)); (at(all, "0 usage prompt_tokens_details cached_tokens") != 0.0) != (i == 1) {
 			t.Errorf("request %d: %v", i, all)
 		}
 	}
 	_, list := s.send(t, "GET /v1/models", a, "")
-	if w, _ := s.send(t, chat, a, with(`"model":"cold"`)); w.Code != 403 || len(at(list, "0 data").([]any)) != 1 {
+	if w, _ := s.send(t, chat, a, with(chat, `"model":"cold"`)); w.Code != 403 || len(at(list, "0 data").([]any)) != 1 {
 		t.Errorf("a model that is not allowed: %d, %v", w.Code, list)
 	}
-	_, all := s.send(t, chat, b, with(`"n":4,"max_tokens":150,"stream":true`))
-	if w, _ := s.send(t, embed, b, with(`"n":1`)); w.Code != 429 || len(all) < 2 ||
+	_, all := s.send(t, chat, b, with(chat, `"n":4,"max_tokens":150,"stream":true`))
+	if w, _ := s.send(t, embed, b, with(embed, "")); w.Code != 429 || len(all) < 2 ||
 		at(all[len(all)-1], "error code") != "insufficient_quota" {
 		t.Errorf("over the cap: %v, then %d", all[len(all)-1], w.Code)
 	}
@@ -352,7 +367,7 @@ func TestKeys(t *testing.T) {
 
 func FuzzRequest(f *testing.F) {
 	for _, tc := range requests[4:12] {
-		f.Add(with(tc.fields))
+		f.Add(with(tc.route, tc.fields))
 	}
 	s := newServer(f)
 	f.Fuzz(func(t *testing.T, body string) {

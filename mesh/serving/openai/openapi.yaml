@@ -2,7 +2,7 @@ openapi: 3.1.0
 info:
   title: meshctl serve
   version: "1"
-  description: The subset of OpenAI's and Anthropic's APIs that Idlemesh implements. In a request for text, a known field that is not listed here is refused if it would change the answer. On every route, any other field that is not used is named in the response header Idlemesh-Ignored. Null selects the default. The routes under /v2 follow the Open Inference Protocol and are not listed.
+  description: The subset of OpenAI's and Anthropic's APIs that Idlemesh implements. A field that is not listed here is refused, unless it is known not to change the answer. Null selects the default. The routes under /v2 follow the Open Inference Protocol and are not listed.
 security: [{key: []}, {anthropicKey: []}, {}]
 paths:
   /v1/models:
@@ -439,6 +439,7 @@ components:
         output_format: {const: png}
         stream: {const: false}
         negative_prompt: {type: string}
+        truncate: {type: boolean, description: Cut prompts that the model cannot read whole}
         seed: {type: integer, minimum: 0, description: The default is random}
         steps: {type: integer, description: One of the model's image.steps}
         num_inference_steps: {type: integer, description: The same as steps}

@@ -200,8 +200,6 @@ class Pane {
     try {
       const response = await call('/images/generations', { method: 'POST', body: JSON.stringify(body), signal });
       const { data: [image], usage } = await response.json();
-      const ignored = response.headers.get('Idlemesh-Ignored');
-      if (ignored) this.say('muted', `Not used: ${ignored}`);
       this.chat.append(await figure(image, prompt, [usage.cost && credits(usage.cost), time(performance.now() - began)].filter(Boolean)));
       this.chat.scrollTop = this.chat.scrollHeight;
       this.lastImage = { ...body, seed: image.seed };

@@ -29,16 +29,15 @@ const (
 	maxStops      = 256
 )
 
-// read decodes a JSON request body into the struct q and into each of the views, and reports the fields that q lacks.
-func read(w http.ResponseWriter, r *http.Request, q any, views ...any) error {
-	ignored, err := decodeBody(w, r, q, views...)
-	reportIgnored(w, ignored)
-	return err
+// read decodes a JSON request body into the struct q and into each of the views, and refuses the fields that q lacks.
+func (a API) read(w http.ResponseWriter, r *http.Request, q any, views ...any) error {
+	unknown, err := decodeBody(w, r, q, views...)
+	return cmp.Or(err, a.refuseUnused(unknown))
 }
 
 // decodeBody decodes a JSON request body into the struct q and into each of the views, and returns the names of the
 // fields that q lacks.
-func decodeBody(w http.ResponseWriter, r *http.Request, q any, views ...any) (ignored []string, _ error) {
+func decodeBody(w http.ResponseWriter, r *http.Request, q any, views ...any) (unknown []string, _ error) {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWithImages))

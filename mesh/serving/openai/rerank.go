@@ -58,7 +58,7 @@ func (q rerankRequest) texts() (t protocol.Texts, err error) {
 
 func (a API) rerank(w http.ResponseWriter, r *http.Request) error {
 	var q rerankRequest
-	if err := read(w, r, &q); err != nil {
+	if err := a.read(w, r, &q); err != nil {
 		return err
 	}
 	if _, err := a.modelFor(r, q.Model, pipeline.Rerank); err != nil {

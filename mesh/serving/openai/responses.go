@@ -62,7 +62,7 @@ func (i *item) UnmarshalJSON(b []byte) error {
 
 func (a API) respond(w http.ResponseWriter, r *http.Request) error {
 	q := responsesRequest{commonOptions: defaults().commonOptions, Parallel: true, Store: true}
-	if err := readFields(w, r, &q); err != nil {
+	if err := a.readFields(w, r, &q); err != nil {
 		return err
 	}
 	g := &generation{options: options{1, q.commonOptions}, reasoning: q.Reasoning.reasoning()}
@@ -92,7 +92,7 @@ func (q *responsesRequest) addOptions(g *generation) (err error) {
 	if _, isTemplate := q.Prompt.(object); isTemplate {
 		return invalid("prompt", "stored prompts are not supported; send the text in instructions or input")
 	} else if q.Prompt != nil {
-		g.ignored = append(g.ignored, "prompt")
+		return invalid("prompt", "is not supported; send the text in instructions or input")
 	}
 	for i, t := range q.Tools {
 		if t.Type != "function" {

@@ -21,7 +21,7 @@ type textRequest struct {
 
 func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	q := textRequest{options: defaults()}
-	err := readFields(w, r, &q)
+	err := a.readFields(w, r, &q)
 	if err == nil {
 		_, err = a.modelFor(r, q.Model, catalogue.Generation)
 	}

@@ -30,8 +30,11 @@ func (a API) speech(w http.ResponseWriter, r *http.Request, translate bool) erro
 	if err := form.read(w, r); err != nil {
 		return err
 	}
-	reportIgnored(w, unusedValues(form.Values,
+	err := a.refuseUnused(unusedValues(form.Values,
 		"model", "language", "prompt", "temperature", "response_format", "timestamp_granularities[]", "stream"))
+	if err != nil {
+		return err
+	}
 	model := form.Get("model")
 	if _, err := a.modelFor(r, model, pipeline.Transcription); err != nil {
 		return err
@@ -39,6 +42,9 @@ func (a API) speech(w http.ResponseWriter, r *http.Request, translate bool) erro
 	t, err := newTranscript(form, translate)
 	if err != nil {
 		return err
+	}
+	if err := audio.CheckWhole(form.file, pipeline.SampleRate); err != nil {
+		return invalid("file", "%v", err)
 	}
 	samples, err := audio.NewReader(form.file, pipeline.SampleRate)
 	if err != nil {
@@ -48,7 +54,6 @@ func (a API) speech(w http.ResponseWriter, r *http.Request, translate bool) erro
 	if err := a.transcribeWindows(r, model, t, samples); err != nil {
 		return err
 	}
-	reportIgnored(w, samples.Ignored())
 	t.write(w)
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"io"
 	"math"
 	"os/exec"
+	"strings"
 )
 
 // The resampler's work for each sample grows with the ratio of the rates, so the input's rate is bounded.
@@ -48,6 +49,25 @@ func NewReader(file io.Reader, rate int) (*Reader, error) {
 		return nil, err
 	}
 	return r, nil
+}
+
+// CheckWhole decodes a file, and returns an error if a Reader would fail or leave out a part. It rewinds the file.
+// Decoding costs little beside a transcription, which is paid for.
+func CheckWhole(file io.ReadSeeker, rate int) error {
+	r, err := NewReader(file, rate)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return err
+	}
+	if len(r.ignored) > 0 {
+		return fmt.Errorf("a transcript would leave out %s; for the rest, convert the file with ffmpeg -i FILE clean.flac",
+			strings.Join(r.ignored, ", and "))
+	}
+	_, err = file.Seek(0, io.SeekStart)
+	return err
 }
 
 // Close ends a decoder that has not reached the end of the file.

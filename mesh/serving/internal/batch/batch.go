@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/internal/unused"
 )
 
 const (
@@ -89,16 +90,12 @@ type Request struct {
 	Method   string          `json:"method"`
 	URL      string          `json:"url"`
 	Body     json.RawMessage `json:"body"`
-
-	ignored []string // the other keys of the line
 }
 
 // An Answer is the HTTP response to a Request. Usage matters only if the Status is 200.
 type Answer struct {
 	Status int
 	Body   json.RawMessage
-	// Ignored names the parts of the request that had no effect.
-	Ignored []string
 	Usage
 }
 
@@ -148,6 +145,10 @@ func (b *Batch) validate(input io.Reader) error {
 				r.Method, r.URL, b.Endpoint)
 		case json.Unmarshal(r.Body, &body) != nil || body.Model == "" || len(body.Model) > 512 || body.Stream:
 			report("invalid_request", "body must be an object with a model, and without stream")
+		default:
+			if keys := unused.Fields(line, r); len(keys) > 0 {
+				report("invalid_request", "%.100q is outside the body; move it there, or remove it", keys[0])
+			}
 		}
 		ids[r.CustomID], b.Model = true, cmp.Or(b.Model, fmt.Sprintf("%.100s", body.Model))
 		return len(b.Problems) < maxProblems

@@ -20,7 +20,6 @@ import (
 
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/serving/apikey"
-	"idlemesh/mesh/serving/internal/unused"
 )
 
 const (
@@ -145,9 +144,6 @@ func (r *run) eachRequest(f func(line int, q Request) bool) error {
 	return eachLine(input, func(line int, text []byte) bool {
 		var q Request
 		_ = json.Unmarshal(text, &q) // Create has validated the line.
-		for _, key := range unused.Fields(text, q) {
-			q.ignored = append(q.ignored, fmt.Sprintf("%.100s (outside the body)", key))
-		}
 		return f(line, q)
 	})
 }
@@ -225,11 +221,7 @@ func (r *run) entry(line int, q Request, a Answer, problem *Problem) entry {
 	id := fmt.Sprintf("batch_req_%s_%d", strings.TrimPrefix(r.batch.ID, "batch_"), line)
 	fields := map[string]any{"id": id, "custom_id": q.CustomID, "response": nil, "error": problem}
 	if problem == nil {
-		response := map[string]any{"status_code": a.Status, "request_id": id, "body": a.Body}
-		if ignored := append(a.Ignored, q.ignored...); len(ignored) > 0 {
-			response["ignored"] = ignored
-		}
-		fields["response"] = response
+		fields["response"] = map[string]any{"status_code": a.Status, "request_id": id, "body": a.Body}
 	}
 	text, _ := json.Marshal(fields) // Execute returns valid JSON.
 	return entry{Line: line, OK: a.Status == 200, Usage: a.Usage, Result: text}

@@ -1,28 +1,28 @@
 package openai
 
 import (
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 )
 
-const (
-	ignoredHeader = "Idlemesh-Ignored"
-	// These limits keep the header within what proxies accept.
-	maxIgnored, maxIgnoredBytes = 16, 200
-)
-
-// withoutEffect lists the fields that never change an answer, and so are not worth reporting. An entry that starts
+// withoutEffect lists the fields that never change an answer, and so are accepted. An entry that starts
 // with a dot matches the end of a path. Those describe an earlier answer that a client sends back, or label a schema.
 var withoutEffect = []string{
 	"user", "metadata", "store", "service_tier", "safety_identifier", "prompt_cache_key", "prompt_cache_retention",
 	"prompt_cache_options", "cache_control", "cache_prompt", "prediction", "output_expires_after.anchor",
+	"client_metadata", "expires_after[anchor]", "stream_options.include_obfuscation", "parameters.priority",
+	"parameters.timeout", "messages.weight", "?beta", "?api-version",
 
 	".cache_control", ".annotations", ".status", ".signature", ".logprobs", ".tool_calls.type", ".tool_calls.index",
-	".source.type", ".source.media_type", ".json_schema.name",
+	".source.type", ".source.media_type", ".json_schema.name", ".id", ".parsed", ".parsed_arguments", ".caller",
+	".phase", ".encrypted_content", ".citations", ".refusal", "reasoning.summary", "thinking.display",
+	".eager_input_streaming",
+
+	"truncation", // A prompt that is too long is refused either way.
 }
 
 func hasNoEffect(path string) bool {
@@ -31,20 +31,15 @@ func hasNoEffect(path string) bool {
 	})
 }
 
-// reportIgnored names parts of a request that were not used, in a header of the response. Every route reports through
-// it, before it writes its body.
-func reportIgnored(w http.ResponseWriter, names []string) {
+// refuseUnused refuses the first of the unused parts of a request that could have changed its answer.
+func (a API) refuseUnused(names []string) error {
 	for _, name := range names {
-		listed := w.Header().Values(ignoredHeader)
-		quoted := strconv.QuoteToASCII(name[:min(len(name), maxIgnoredBytes)])
-		switch {
-		case hasNoEffect(name) || slices.Contains(listed, quoted):
-		case len(listed) < maxIgnored:
-			w.Header().Add(ignoredHeader, quoted)
-		case len(listed) == maxIgnored:
-			w.Header().Add(ignoredHeader, `"and more"`)
+		if !hasNoEffect(name) && !slices.Contains(a.Ignore, name) {
+			return invalid(fmt.Sprintf("%.200s", name),
+				"is not supported here; correct or omit it, or have the server drop it with serve --ignore-field")
 		}
 	}
+	return nil
 }
 
 // unusedValues returns the names of a form or a query that are not among the used ones, or that are repeated although
@@ -65,10 +60,10 @@ var queryParameters = map[string][]string{
 	"GET /v1/files": {"after", "limit", "order", "purpose"}, "GET /v1/batches": {"after", "limit"},
 }
 
-func reportUnusedQuery(w http.ResponseWriter, r *http.Request) {
+func (a API) refuseUnusedQuery(r *http.Request) error {
 	names := unusedValues(r.URL.Query(), queryParameters[r.Method+" "+r.URL.Path]...)
 	for i := range names {
 		names[i] = "?" + names[i]
 	}
-	reportIgnored(w, names)
+	return a.refuseUnused(names)
 }
