@@ -112,10 +112,10 @@ def test_examples_run_in_a_new_installation_without_go(source, has_target, examp
     passed_on = ("PYTHONPYCACHEPREFIX", "HF_", "SSL_")
     environment = {name: value for name, value in os.environ.items() if name.startswith(passed_on)}
     environment |= {"HOME": home, "PATH": str(home / "bin"), "PYTHONPATH": str(target)}
-    as_user = {"cwd": home, "env": environment, "check": True}
+    as_user = {"cwd": home, "env": environment}
     try:
-        subprocess.run(["python", examples], **as_user)
-        subprocess.run(trainer_commands(home, "README.md")[-1], **as_user)
+        subprocess.run(["python", examples], check=True, **as_user)
+        subprocess.run(trainer_commands(home, "README.md")[-1], check=True, **as_user)
     finally:
-        subprocess.run([(target if has_target else home) / "bin/meshctl", "node", "stop"], **as_user)
+        subprocess.run([(target if has_target else home) / "bin/meshctl", "node", "stop"], check=True, **as_user)
     assert_has_learned(home)

@@ -98,7 +98,7 @@ HALVES = [batch.half() for batch in BATCHES]
 def test_ended_schedule_and_other_frozen_weights_are_named():
     earlier = train(small(), HALVES, compare=False)
     options = {"resume": earlier, "compare": False}
-    with pytest.warns(match="learning rate is 0 in every step"):
+    with pytest.raises(idlemesh.InvalidInput, match="learning rate is 0 in every step"):
         train(small(), HALVES, dry_run=True, **options)
     state = small(steps=8)
     state[0][0].bias.data += 1
@@ -120,12 +120,11 @@ def test_failed_run_goes_on_within_a_group_of_accumulated_batches():
     with pytest.raises(idlemesh.InvalidInput, match="does not start with the run's first batch"):
         train(small(), HALVES[::-1], resume=failed, **options)
 
-    want, rest = small(), small()
-    train(want, HALVES, **options).wait()
-    with pytest.warns(match="all of its batches are trained after step 3"):
-        train(rest, iter(HALVES[3:]), resume=failed, **options).wait()
-    assert_equal(rest, want)
+    with pytest.raises(idlemesh.InvalidInput, match="does not start with the run's first batch"):
+        train(small(), iter(HALVES[3:]), resume=failed, **options)
 
+    want = small()
+    train(want, HALVES, **options).wait()
     loaded, repeated = small(), small()
     for state in loaded, repeated:
         idlemesh.Run(failed.id, *state).load()
@@ -171,7 +170,7 @@ def test_replaced_objects_are_loaded_or_named():
     state, picked_up = new_state(), new_state()
     run = idlemesh.loop(torch.sum, BATCHES[:1], state=state, after_epoch=replace)
     run.wait()
-    with pytest.warns(match=r"has changed state\['own'\], which cannot be loaded"):
+    with pytest.raises(idlemesh.InvalidInput, match=r"has changed state\['own'\], which cannot be loaded"):
         idlemesh.Run(run.id, state=picked_up).load()
     assert state["own"]() == 7 and picked_up["own"] is None
     assert picked_up["layer"](-torch.ones(())) == -0.5 and picked_up["function"] is nn.functional.silu

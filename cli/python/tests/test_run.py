@@ -155,8 +155,7 @@ def test_run_of_loop_names_its_form_if_nothing_matches():
         with pytest.raises(idlemesh.InvalidInput, match=r"idlemesh.loop.*Run\(id, state=.*in state\[0\]"):
             idlemesh.Run(run.id, **form).wait()
     only_metrics = idlemesh.Run(run.id)
-    with pytest.warns(match="cannot be loaded here"):
-        only_metrics.wait()
+    only_metrics.wait()
     assert len(only_metrics.losses) == 1
 
 

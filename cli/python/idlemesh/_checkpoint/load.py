@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from .._base.errors import InvalidInput, NotFinite, VerificationFailed, listed, warn
+from .._base.errors import InvalidInput, NotFinite, VerificationFailed, listed
 from .._capture.evaluation import leave_evaluation
 from .._capture.objects import HOOK_TABLES, Finder, Path, find, is_below, kind_name, members, name_of, set_members
 from .._capture.side_effects import ABSENT
@@ -43,6 +43,7 @@ def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
     origin.loaded = edits.current_leaves(dict(checkpoint.header.settings) | checkpoint.leaves, Finder(roots))
     for source, tensor in loader.tensors.items():
         origins.note_loaded(tensor, source.select(checkpoint.tensors[source.name]), origin)
+    loader.refuse_lost()
 
 
 def _check_elements(name: str, value: torch.Tensor, target: torch.Tensor) -> None:
@@ -148,7 +149,7 @@ class Loader:
             raise InvalidInput(f"the run has a tensor {name} of shape {list(shape)}, but the model does not")
 
     def apply(self, leaves: Mapping[Path, Leaf]) -> None:
-        """Sets the values, and warns of those that the objects cannot take."""
+        """Sets the values that the objects can take, and notes the others for refuse_lost."""
         changes = _Node()
         for path, leaf in leaves.items():
             if not is_below(path, self._spared):
@@ -158,9 +159,14 @@ class Loader:
                 self._container((label,), changes.children.pop(label), root)
         for label in changes.children.keys() - _OPTIONAL_ROOTS:
             self._lost += [name_of((label, inner)) for inner in changes.children[label].children]
-        if self._lost:
-            warn(f"the run has changed {listed(self._lost)}, which cannot be loaded here")
-        self._lost = []
+
+    def refuse_lost(self) -> None:
+        """Raises if there are objects, and they could not take a value."""
+        if self._lost and self._roots:
+            raise InvalidInput(
+                f"the run has changed {listed(self._lost)}, which cannot be loaded here; all else is loaded, so set "
+                "that yourself, or load with the Run that has submitted it"
+            )
 
     def leave_evaluation(self) -> None:
         """Ends the validation during which the checkpoint was taken, if there is one."""

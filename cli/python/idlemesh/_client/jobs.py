@@ -262,7 +262,7 @@ class Job:
         """Saves the outputs of an ended job or of a sleeping service, and the proof of its bill.
 
         Args:
-            directory: Where to save them. Other files in it are kept, and a warning names them.
+            directory: Where to save them. An earlier job's files, and others in the way, move to a subdirectory.
             latest: Save the outputs of the latest checkpoint instead, whether the job runs or has failed.
 
         Returns:

@@ -77,12 +77,11 @@ class Loop:
 class OtherData(InvalidInput):
     """A call that should repeat a run starts with another batch."""
 
-    def __init__(self, batch: Any) -> None:
+    def __init__(self) -> None:
         super().__init__(
             "this call does not start with the run's first batch; create and seed the loader as for that run, or to "
             "train on other batches from the run's state, call its load and leave out resume"
         )
-        self.batch = batch
 
 
 class _Item(NamedTuple):
@@ -137,7 +136,7 @@ class Schedule:
                 bar.update(item.phase == "train")
         self.steps.journal.add(self.steps.outside_changes())
         self.is_finished = True
-        self._warn_if_idle()
+        self._check_that_it_trains()
 
     def skip(self, calls: int, first_batch: int | None = None) -> None:
         """Goes through the steps that an earlier job has trained, until the run has made a number of calls.
@@ -148,7 +147,7 @@ class Schedule:
             for item in itertools.islice(self._items, max(calls - self.samples - self._local_calls, 0)):
                 self._take(item, None)
                 if first_batch not in (None, self.first_batch):
-                    raise OtherData(self._users_batch(item))
+                    raise OtherData
                 bar.update(item.phase == "train")
 
     def skip_batches(self, count: int) -> None:
@@ -156,9 +155,6 @@ class Schedule:
 
     def _progress(self, text: str) -> Any:
         return progress_bar(True, desc=text, total=self._loop.length, initial=self.trained, unit="step", leave=False)
-
-    def _users_batch(self, item: _Item) -> Any:
-        return item.argument[0] if item.function == self._accumulate else item.argument
 
     def _take(self, item: _Item, job: TrainingJob | None) -> None:
         """Takes an item's step, adds it to the job if there is one, and journals its changes to the objects."""
@@ -301,13 +297,15 @@ class Schedule:
             self._loop.after_epoch()
         return {}
 
-    def _warn_if_idle(self) -> None:
+    def _check_that_it_trains(self) -> None:
         optimizers = self.steps.optimizers
         names = optimizers.never_updated()
         if names:
             warn(f"these parameters get no gradient in any step, so they will not be trained: {listed(names, 5)}")
         if self._header.first_stream and not optimizers.has_trained:
-            warn("the learning rate is 0 in every step, as at the end of the earlier run's schedule; set up a new one")
+            raise InvalidInput(
+                "the learning rate is 0 in every step, as at the end of the earlier run's schedule; set up a new one"
+            )
 
 
 def _length_of(loader: Any) -> int | None:

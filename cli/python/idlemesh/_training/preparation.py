@@ -133,7 +133,9 @@ class Preparation:
         """Brings the objects back to the last sample, after the user has had them between two parts of a stream."""
         changed = changed_names(self._users_leaves, objects.leaves)
         if changed:
-            warn(f"changing {listed(changed)} has no effect on a run that has started; stop the run, and resume it")
+            raise InvalidInput(
+                f"{listed(changed)} cannot change in a run that has started; stop the run, and resume it"
+            )
         users_random = self._generators.states()
         drawn = {name: state for name, state in users_random.items() if state != self._random[name]}
         stack.callback(self._generators.restore, drawn)
@@ -153,6 +155,7 @@ class Preparation:
                 schedule.skip(calls)
                 if start.loader is not None:
                     start.loader.apply(dict(leaves))
+                    start.loader.refuse_lost()
             schedule.skip(len(checkpoint.lines) + checkpoint.position.local_calls)
             self._compare(checkpoint, trained)
         if schedule.trained != trained:

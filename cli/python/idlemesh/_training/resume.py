@@ -131,6 +131,7 @@ class Start:
         replaced = {path for path, leaf in own.items() if edits.kind_of(leaf) != "dict"}
         self.loader = Loader(self._loop.roots, checkpoint, stand_in, replaced.union(spared))
         self.loader.apply({path: leaf for path, leaf in leaves.items() if path not in own})
+        self.loader.refuse_lost()
         self._checkpoint = checkpoint
         self._sources = {id(tensor): source for source, tensor in self.loader.tensors.items()}
 

@@ -1,9 +1,7 @@
 """Decides how a call relates to the run that it resumes, submits it, and connects the user's Run to its job."""
 
-import itertools
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import replace
 from typing import Any
 
 import torch
@@ -11,10 +9,10 @@ import torch
 from .._base.errors import NotFound, warn
 from .._capture.objects import Finder
 from .._checkpoint import origins
-from .._checkpoint.checkpoint import Checkpoint, count_lines
+from .._checkpoint.checkpoint import Checkpoint
 from .._client.jobs import Job, JobStatus, jobs
 from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of
-from .epochs import Loop, OtherData
+from .epochs import Loop
 from .preparation import NothingLeft, Preparation
 from .run import Run, resumed_run
 from .stream import Stream
@@ -105,20 +103,8 @@ def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
         return Preparation(loop, checkpoint), None
 
     preparation = Preparation(loop, checkpoint, finishes=True)
-    try:
-        with preparation.tracing():
-            _warn_of_successor(checkpoint, status)
-    except OtherData as e:
-        is_repetition = not checkpoint.is_final and tuple(checkpoint.header.plan) == (loop.epochs, loop.length)
-        if is_repetition or status is not None and is_paused(status):
-            raise
-        if isinstance(loop.loader, Iterator):
-            loop = replace(loop, loader=itertools.chain([e.batch], loop.loader))
-        steps = count_lines(checkpoint.lines, "train")
-        warn(
-            f"this call starts with another batch than the run, so all of its batches are trained after step {steps:,}"
-        )
-        return Preparation(loop, checkpoint), None
+    with preparation.tracing():
+        _warn_of_successor(checkpoint, status)
     if earlier._stream is not None and not earlier._stream.is_broken and status is not None and is_paused(status):
         warn(f"this call only finishes {earlier.id}; for a further stage, call that run's wait first")
     return preparation, status
