@@ -75,9 +75,6 @@ type submission struct {
 // submit takes a resolved job through the remaining stages: it plans the job, sends it and follows it. A dry run ends
 // with a quote instead of sending, and --detach ends before following.
 func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client, s submission) error {
-	if err := jobspec.CheckDirectories(t.Terminal, s.Inputs); err != nil {
-		return err
-	}
 	if err := t.resolveNames(ctx, c, cl, s); err != nil {
 		return err
 	}

@@ -212,9 +212,11 @@ func (d *outputDir) makeParents(dir string) error {
 
 // close writes the index, and releases the directory.
 func (d *outputDir) close() error {
+	defer d.root.Close()
 	part, err := d.writeTemporary(0o666, func(w io.Writer) error { return json.NewEncoder(w).Encode(d.index) })
 	if err == nil {
+		defer d.root.Remove(part)
 		err = d.root.Rename(part, indexName)
 	}
-	return errors.Join(err, d.root.Close())
+	return err
 }

@@ -66,11 +66,13 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 		return err
 	}
 	var head headView
+	check := "meshctl ledger verify --dir " + term.ShellWord(args[0])
 	err = onOwnLedger(c, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		rep, err := cl.Backup(ctx, id, dir)
 		head = headView{rep.Size, rep.Root}
 		return err
 	}, func(l *ledger.Ledger) error {
+		check += " --unsigned" // A stopped keeper cannot ask a quorum.
 		signed := l.Head()
 		head = headView{signed.Size, signed.Root}
 		return l.Backup(dir, signed)
@@ -81,7 +83,7 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	t.Hint("check", "meshctl ledger verify --dir "+term.ShellWord(args[0]))
+	t.Hint("check", check)
 	return term.Show(t.Terminal, c, backupView{args[0], head}, backupColumns)
 }
 

@@ -31,6 +31,7 @@ func (t Commands) verifyCommand() *cli.Command {
 				Name:  "rebuild",
 				Usage: "Rebuild the ledger in --dir from its entries, and check that the result is identical",
 			},
+			&cli.BoolFlag{Name: "unsigned", Usage: "Accept a copy in --dir that no quorum of keepers has signed"},
 			&cli.StringFlag{Name: "out", Usage: "Keep the result of --rebuild in `DIR`"},
 			&cli.BoolFlag{
 				Name: "consistency",
@@ -69,9 +70,12 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 		return err
 	}
 	if c.IsSet("witnesses") && (c.Bool("consistency") || len(args) == 0) {
-		t.State("warning", "no cosignatures are checked, because --witnesses applies only to a single proof file")
+		return term.Usage("meshctl ledger prove ENTRY --out FILE",
+			"ledger verify: --witnesses applies only to a single proof file")
 	}
 	switch {
+	case c.Bool("unsigned") && !c.IsSet("dir"):
+		return term.Usage("", "ledger verify: --unsigned requires --dir DIR")
 	case c.Bool("consistency") && len(args) == 2:
 		return t.verifyConsistency(c, args[0], args[1])
 	case c.Bool("consistency"):
@@ -129,8 +133,9 @@ func (t Commands) verifyDir(c *cli.Context) error {
 	v := verdictView{OK: true, Entries: rep.Entries, Head: headView{rep.Head.Size, rep.Head.Root}, Mesh: f.mesh.Ref()}
 	if h := f.ledger.Signed(); h.Note != "" {
 		v.Signed = &headView{h.Size, h.Root}
-	} else {
-		t.State("warning", "this copy has no tree head that a quorum of keepers signed, so only its entries were checked")
+	} else if !c.Bool("unsigned") {
+		return &term.Refusal{Status: 7, Next: "a mirror or a running keeper's backup; to check only the entries, --unsigned",
+			Text: "ledger verify: this copy has no tree head that a quorum of keepers signed, so entries may be missing"}
 	}
 	return t.showVerdict(c, v)
 }
