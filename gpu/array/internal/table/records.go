@@ -59,6 +59,11 @@ func (r *recordReader) countTitles(rows []textfile.Row) (n int) {
 	if !hasHeader && n > 0 && len(rows[n-1].Filled()) > 1 {
 		return n - 1
 	}
+	hasPoint := func(row textfile.Row) bool { return strings.Contains(row.Raw, ".") }
+	if !hasHeader && n > 0 && r.width == 2 && r.Separator == ',' && !slices.ContainsFunc(rows[n:], hasPoint) {
+		abort.Errorf("line %d may be a title above two columns, or the header of one column with decimal commas; "+
+			"remove the title, or begin the file with the line sep=;", rows[n-1].Line)
+	}
 	return n
 }
 

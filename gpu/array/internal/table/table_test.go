@@ -75,6 +75,8 @@ func TestNoticesAndErrors(t *testing.T) {
 		{"a,b\nm,kg\n1,2\n", "", "line 2 has no number, so it may be a second header"},
 		{"a,b\nm,kg\n1,2\n", "b?2", "[1] int [2]"},
 		{"a,b\nNA,NA\n1,2\n", "", "[2 2] [NaN NaN 1 2]"},
+		{"Wert\n1,5\n2,25\n", "", "or the header of one column with decimal commas"},
+		{"sep=;\nWert\n1,5\n2,25\n", "", "[2 1] [1.5 2.25]"},
 		{"Sales, 2026\na,b,c\n1,2,3\n", "", "[1 3] int [1 2 3]"},
 		{"a,b\n1,2,3\n", "", "line 1 has 2 cells, but line 2 has 3"},
 		{",a\n7,1\n", "", "skipped as an index"},
