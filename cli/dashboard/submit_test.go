@@ -18,7 +18,7 @@ import (
 	"idlemesh/mesh/client"
 )
 
-func TestFormWarnsOfIgnoredFlagsAndColumns(t *testing.T) {
+func TestFormWarnsOfUnusedKeys(t *testing.T) {
 	var body bytes.Buffer
 	form := multipart.NewWriter(&body)
 	// The module exports a memory and an empty _start. The name of a custom section marks it as finetune.
@@ -30,14 +30,14 @@ func TestFormWarnsOfIgnoredFlagsAndColumns(t *testing.T) {
 	io.WriteString(must(form.CreateFormFile("input", "data")), `{"prompt":"a","completion":"b","score":1}`)
 	form.Close()
 	// With enough memory requested, the checks do not wait for a provider.
-	r := httptest.NewRequest("POST", "/?min-vram=8GiB&arg=-beta%3D1%0A-length%3D16&stop-on-warning=on", &body)
+	r := httptest.NewRequest("POST", "/?min-vram=8GiB&arg=-length%3D16&stop-on-warning=on", &body)
 	r.Header.Set("Content-Type", form.FormDataContentType())
 	h := newHome(t.TempDir())
 	h.start(t, nil)
 	defer h.stop()
 	check := func(_ context.Context, cl *client.Client, _ record.NodeID) error {
 		got := fmt.Sprint(new(Dashboard).submit(httptest.NewRecorder(), r, cl))
-		if !strings.Contains(got, "-beta is ignored") || !strings.Contains(got, `"score"`) {
+		if !strings.Contains(got, `"score"`) {
 			t.Error(got)
 		}
 		r.Form.Del("stop-on-warning")

@@ -11,6 +11,7 @@ import (
 	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/marketcmd"
+	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/serving/catalogue"
@@ -52,10 +53,8 @@ func (t Commands) chooseContext(c *cli.Context, cat catalogue.Catalogue, e *cata
 		return nil
 	}
 	if c.IsSet("context") && e.Context < c.Int("context") {
-		t.State("warning", fmt.Sprintf("the model supports a context of only %d tokens", e.Context))
-		if !c.IsSet("cache") {
-			return e.SetContext(c.Context, e.Context)
-		}
+		return term.Usage(fmt.Sprint("--context ", e.Context),
+			"models add: the model supports a context of only %d tokens", e.Context)
 	}
 	if c.IsSet("context") || c.IsSet("cache") || e.Context < catalogue.BaseContext {
 		return nil

@@ -27,7 +27,7 @@ func TestGeneratedImagesOnAMesh(t *testing.T) {
 		t.Errorf("models add does not show the steps: %s", shown)
 	}
 	m.serve("1")
-	const prompt = "a <b>red</b> circle"
+	const prompt = "<b>a"
 	prompts, folder := m.Path("prompts.txt"), m.Path("new", "pictures")
 	m.Check(os.WriteFile(prompts, []byte("../blue\r\n"+prompt+"\r\n../blue\r\n"), 0o600))
 	batch := func(wantSent int) {
@@ -38,7 +38,7 @@ func TestGeneratedImagesOnAMesh(t *testing.T) {
 		}
 	}
 	batch(3)
-	circles, _ := filepath.Glob(filepath.Join(folder, "a-b-red-b-circle-*.png"))
+	circles, _ := filepath.Glob(filepath.Join(folder, "b-a-*.png"))
 	want, err := os.ReadFile(circles[0])
 	m.Check(err)
 	m.Check(os.Remove(circles[0]))

@@ -130,10 +130,11 @@ await page.getByLabel(/^Mount /).fill('model');
 await inspect('tenant-bundled');
 await page.locator('[name=bundled]').selectOption('hello');
 await press('Submit');
-await sees('.problem', 'ignores the input model');
+await sees('.problem', 'does not use the input model');
 await until(() => errors.length);
 assert.match(errors.pop(), /status of 400/); // Chromium logs every refused request.
-await page.getByLabel('Stop on a warning').uncheck();
+await page.locator('[name=input]').setInputFiles([]);
+await page.getByLabel(/^Mount /).fill('');
 await press('Submit');
 await sees('h1', 'hello');
 await sees('#results pre', /hello/i);
