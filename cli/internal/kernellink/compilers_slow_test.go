@@ -128,7 +128,7 @@ func TestRefusalsNameTheLineAndTheNextStep(t *testing.T) {
 		`main.c:5: kernel k: it needs 12000 bytes of stack`:   inC("", "volatile int a[3000]; a[i] = 1; *row = a[0];"),
 		`it must take a 32-bit item`:                          writeSource(t, "main.c", cStart+"MESH_KERNEL(k, float x) {}"),
 		`main.rs:3: kernel k: it calls std::.*, which prints`: inRust(`*row = 1; println!("{}", i);`),
-		`main.rs:3: kernel k: it calls .*alloc`:               inRust(`*row = vec![i; i as usize].as_ptr() as u32;`),
+		`main.rs:3: kernel k: it calls .*alloc`:               inRust(`*row = vec![i; i as usize].leak().as_ptr() as u32;`),
 	} {
 		_, err := load(t, dir)
 		refusal, ok := errors.AsType[*term.Refusal](err)

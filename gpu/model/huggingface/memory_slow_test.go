@@ -60,7 +60,8 @@ func hostileFiles() []hostileFile {
 		{"oversized header", weights, "{", " ", "}", 65 << 20, "invalid header"},
 		{"many tensors", weights, "{", `"%d":{},`, `"":{}}`, 4 << 20, "65536 tensors"},
 		{"long shape", weights, `{"a":{"shape":[`, "1,", "1]}}", full, "1024 bytes"},
-		{"invalid UTF-8 in a name", weights, `{"`, "\xff", `":{}}`, full, "1024 bytes"},
+		{"invalid UTF-8 in a name", weights, `{"`, "\xff", `":{}}`, full, "invalid UTF-8"},
+		{"long name", weights, `{"`, "a", `":{}}`, full, "1024 bytes"},
 	}
 }
 
