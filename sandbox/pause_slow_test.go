@@ -18,7 +18,7 @@ func TestResumeAsyncifiedProgram(t *testing.T) {
 	}
 	for _, level := range []string{"-O0", "-O2"} {
 		t.Run(level, func(t *testing.T) {
-			wasm := builds("clang-22 --target=wasm32-wasi "+level+
+			wasm := builds("clang-22 --target=wasm32-wasi -Wno-deprecated "+level+
 				" -Wall -Wextra -Werror -mexec-model=reactor -Isandbox/guest/c -o OUT/main.wasm wasm-examples/queens/main.c",
 				"wasm-opt --asyncify -O2 OUT/main.wasm -o OUT/m.wasm")(t)
 			run := func(last savedState) (*savingHost, outcome) {
