@@ -16,8 +16,6 @@ type pipeGreeting struct {
 	MaxRequest int `json:"max_request"`
 	// MaxCalls is how many requests may be without a reply.
 	MaxCalls int `json:"max_calls"`
-	// Resumed says from which call the service continues. It is empty unless the service may lack earlier calls.
-	Resumed string `json:"resumed"`
 }
 
 // A startFunc sends a call after those started before it, and returns a function that waits for the reply.

@@ -32,7 +32,7 @@ func TestPipeRepliesInOrderUntilACallFails(t *testing.T) {
 	}
 	var out bytes.Buffer
 	err := pipeCalls(t.Context(), in, &out, pipeGreeting{MaxRequest: 2, MaxCalls: 3}, call)
-	want := "\x2c\x00\x00\x00" + `{"max_request":2,"max_calls":3,"resumed":""}` +
+	want := "\x1f\x00\x00\x00" + `{"max_request":2,"max_calls":3}` +
 		"\x02\x00\x00\x00A\n" + "\x00\x00\x00\x00"
 	if err != ended || out.String() != want {
 		t.Errorf("got %q and the error %v", out.String(), err)

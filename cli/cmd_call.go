@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -37,10 +38,43 @@ meshctl job cancel $job`, t.call,
 			Name:  "repeat",
 			Usage: "Send the request `N` times, and print the latency by network path instead of the responses",
 		},
+		&cli.BoolFlag{
+			Name:  "accept-loss",
+			Usage: "Call a durable service although it has lost answered calls, or cannot be saved",
+		},
 		&cli.BoolFlag{Name: "pipe", Hidden: true}) // The Python package uses it.
 }
 
+// call succeeds only once the answered calls of a durable service no longer depend on this process.
 func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
+	acceptsLoss := c.Bool("accept-loss")
+	if acceptsLoss {
+		if err := cl.AcceptLoss(ctx, info.Job); err != nil {
+			return err
+		}
+	}
+	err := t.sendCalls(ctx, c, cl, info)
+	if order, ok := errors.AsType[*client.OrderError](err); ok && order.NeedsAcceptance {
+		return &term.Refusal{Status: 1, Text: err.Error(),
+			Next: "call again with --accept-loss, or with accept_loss=True in Python"}
+	}
+	if err != nil {
+		return err
+	}
+	if c.Bool("pipe") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, pipeEndTimeout)
+		defer cancel()
+	}
+	ended := afterSlowCall(func() { t.Hint("waiting", "saving the call") })
+	defer ended()
+	if err := cl.EndCalls(ctx, info.Job); !acceptsLoss || !wire.Is(err, wire.Funds) {
+		return err
+	}
+	return nil
+}
+
+func (t commands) sendCalls(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
 	limit, inFlight := sandbox.MaxRequest, 1
 	if info.Terms.IsDurable() {
 		limit, inFlight = client.MaxDurableMessage, maxPipedCalls
@@ -51,7 +85,7 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 	}
 	start := func(ctx context.Context, data []byte) func() ([]byte, error) { return startCall(ctx, cl, info, data) }
 	if c.Bool("pipe") {
-		greeting := pipeGreeting{MaxRequest: limit, MaxCalls: inFlight, Resumed: resumption(ctx, cl, info)}
+		greeting := pipeGreeting{MaxRequest: limit, MaxCalls: inFlight}
 		return pipeCalls(ctx, t.In, t.Out, greeting, start)
 	}
 	if n := c.Uint("repeat"); c.IsSet("repeat") && (n == 0 || n > maxRepeat) {
@@ -59,10 +93,6 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 	}
 	answered := afterSlowCall(func() { t.Hint("waiting", slowCallText(info, len(data))) })
 	defer answered()
-	if resumed := resumption(ctx, cl, info); resumed != "" {
-		answered() // The two lines must not be written at once.
-		t.State("resumed", resumed)
-	}
 	call := func() ([]byte, error) {
 		defer answered()
 		return start(ctx, data)()
@@ -76,6 +106,9 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 	}
 	return err
 }
+
+// pipeEndTimeout limits how long a program that has closed its pipe waits until its last calls are safe.
+const pipeEndTimeout = 30 * time.Second
 
 // maxPipedCalls is enough to keep the service's own window of calls full.
 const maxPipedCalls = 2 * wire.MaxInFlight
@@ -122,23 +155,6 @@ func startCall(ctx context.Context, cl *client.Client, info wire.JobInfo, data [
 		return func() ([]byte, error) { return nil, err }
 	}
 	return pending.Wait
-}
-
-// resumption waits until a durable service has a node. If the service has moved after losing its node, resumption
-// returns a message with the call from which it continues, and otherwise "". The user must know that, because calls
-// that an earlier command made after that point are lost, and this command cannot repeat them.
-func resumption(ctx context.Context, cl *client.Client, info wire.JobInfo) string {
-	if !info.Terms.IsDurable() {
-		return ""
-	}
-	next, resumed, err := cl.NextCall(ctx, info.Job)
-	for wire.Is(err, wire.Unavailable) && delay.Sleep(ctx, callRetryPause) {
-		next, resumed, err = cl.NextCall(ctx, info.Job)
-	}
-	if err != nil || !resumed { // The call itself reports an error.
-		return ""
-	}
-	return fmt.Sprintf("the service has moved to another node, and continues from call %d", next)
 }
 
 const callRetryPause = 100 * time.Millisecond

@@ -215,7 +215,7 @@ func compareOutputs(
 	}
 	for _, o := range outs {
 		h := blake3.New(32, nil)
-		if err := cl.Read(ctx, o.Blob, 0, h, nil); err != nil {
+		if err := cl.Preview(ctx, o.Blob, 0, h, nil); err != nil {
 			return "", false, err
 		}
 		if sum, found := sums[o.Name]; sum != [32]byte(h.Sum(nil)) && (found || o.Blob.Size > 0) {

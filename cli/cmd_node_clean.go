@@ -22,7 +22,7 @@ import (
 
 func (t commands) cleanCommand() *cli.Command {
 	return &cli.Command{
-		Name: "clean", Usage: "Delete cached inputs and compiled modules; running tasks and retained outputs stay",
+		Name: "clean", Usage: "Delete cached inputs and compiled modules; tasks, outputs and saved states stay",
 		Description: "meshctl node clean\nmeshctl node clean -o json", Action: term.NoOperands(t.nodeClean),
 	}
 }

@@ -162,7 +162,7 @@ func results(r *http.Request, cl *client.Client) (any, error) {
 			}
 		case f.Size > maxPreviewSize:
 		case extension(f.Name) == ".csv":
-			err = cl.Read(r.Context(), o.Blob, 0, &content, nil)
+			err = cl.Preview(r.Context(), o.Blob, 0, &content, nil)
 			f.Curves = curvesOf(content.String())
 		default:
 			f.Picture = pictures[extension(f.Name)] != ""
@@ -181,6 +181,9 @@ func sendFile(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	}
 	download(w, path.Base(name), cmp.Or(pictures[extension(name)], "application/octet-stream"))
 	w.Header().Set("Content-Length", fmt.Sprint(outputs[i].Blob.Size))
+	if r.Header.Get("Sec-Fetch-Dest") == "image" { // A page only shows the picture.
+		return cl.Preview(r.Context(), outputs[i].Blob, 0, w, nil)
+	}
 	return cl.Read(r.Context(), outputs[i].Blob, 0, w, nil)
 }
 

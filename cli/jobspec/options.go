@@ -248,7 +248,10 @@ var Known = [...]option{
 			"who can reverse fraudulent payouts), a list of keeper IDs, or none (which also turns off checks)",
 		set: setAudit,
 	},
-	{Name: "retention", Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h)", set: setRetention},
+	{
+		Name: "retention", set: setRetention,
+		Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h, and files until they are downloaded)",
+	},
 	{
 		Name: "no-retention",
 		Usage: "Erase every copy of the job's data once its outputs are delivered, " +

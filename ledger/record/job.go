@@ -299,3 +299,10 @@ type Metric struct {
 	Name  string  `cbor:"1,keyasint" json:"name"`
 	Value float64 `cbor:"2,keyasint" json:"value"`
 }
+
+// DefaultRetention is the Retention of a job whose tenant has chosen none.
+const DefaultRetention Millis = 7 * 24 * 3_600_000
+
+// KeepsOnlyCopies reports whether the job's undownloaded files and its sleeping state outlast its Retention. They do
+// unless the tenant has chosen that time.
+func (j Job) KeepsOnlyCopies() bool { return j.Retention == DefaultRetention && !j.NoRetention }

@@ -25,7 +25,7 @@ func (s *Store) load() error {
 	if err := errors.Join(os.MkdirAll(filepath.Join(s.dir, "small"), 0o700), s.restoreDirs()); err != nil {
 		return err
 	}
-	if err := errors.Join(s.loadLarge(), s.loadParts()); err != nil {
+	if err := errors.Join(s.loadLarge(), s.loadParts(), s.loadKept()); err != nil {
 		return err
 	}
 	s.expireHashCache()

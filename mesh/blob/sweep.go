@@ -12,9 +12,9 @@ import (
 // partialTTL is how long the data of an interrupted transfer is kept for resuming.
 const partialTTL = 24 * time.Hour
 
-// Sweep deletes blobs whose pins have expired, retired blobs, and partial blobs older than a day. It also compacts
-// segments to reclaim the space of deleted small blobs. Other blobs stay until they are evicted. Call Sweep about once
-// a minute.
+// Sweep deletes blobs whose pins have expired unless they are held, retired blobs, and partial blobs older than a day.
+// It also compacts segments to reclaim the space of deleted small blobs. Other blobs stay until they are evicted. Call
+// Sweep about once a minute.
 func (s *Store) Sweep(now record.Millis) error {
 	s.compacting.Lock()
 	defer s.compacting.Unlock()
@@ -47,7 +47,7 @@ func (s *Store) expire(now record.Millis) (expired []*entry) {
 		}
 		s.mu.Lock()
 		if p, pinned := s.pins.Get(ref); pinned && p.until <= now {
-			if e := s.entryLocked(ref); e != nil {
+			if e := s.entryLocked(ref); e != nil && !s.outlastsPinLocked(e) {
 				s.dropLocked(e)
 				expired = append(expired, e)
 			}

@@ -80,6 +80,8 @@ type Client struct {
 	noHub    bool
 	hub      string
 
+	downloads downloadTable
+
 	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end
 
@@ -160,16 +162,13 @@ func (c Config) learnAddresses(end *mesh.Endpoint, m record.Mesh) {
 	}
 }
 
-// Close closes all connections. Submitted jobs keep running.
+// Close closes all connections. Submitted jobs keep running. It first ends the calls to durable services as EndCalls
+// does.
 func (c *Client) Close() error {
-	c.services.close()
+	err := c.services.close()
 	c.reportAllDeliveries()
-	err := c.endpoint.Close()
-	e := c.blobs.Close()
-	if err == nil {
-		err = e
-	}
-	return err
+	c.reportLastDownloads()
+	return cmp.Or(err, c.endpoint.Close(), c.blobs.Close())
 }
 
 // ID returns the client's node ID, which also identifies its account.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
@@ -22,6 +24,7 @@ const (
 	serviceIdle   = 2 * time.Minute  // time without calls after which a service's links are closed
 	repeatTimeout = 10 * time.Second // time during which a call whose path failed is repeated through a gateway
 	repeatPause   = 250 * time.Millisecond
+	endTimeout    = 30 * time.Second // time for which Close waits until the last calls to durable services are safe
 )
 
 // A serviceTable holds the paths to the services that a client calls. The zero value is empty.
@@ -206,8 +209,8 @@ func (t *serviceTable) endCall(call directCall, answered bool, took time.Duratio
 	}
 }
 
-// close closes all links, sends the last reports, and waits for the table's goroutines.
-func (t *serviceTable) close() {
+// close hands over the unsaved calls, closes all links, sends the last reports, and waits for the table's goroutines.
+func (t *serviceTable) close() error {
 	t.mu.Lock()
 	t.closed = true
 	for _, s := range t.byJob {
@@ -217,10 +220,14 @@ func (t *serviceTable) close() {
 	}
 	callers := slices.Collect(maps.Values(t.callers))
 	t.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.Background(), endTimeout)
+	defer cancel()
+	var ending errgroup.Group
 	for _, caller := range callers {
-		caller.Close()
+		ending.Go(func() error { return caller.End(ctx) })
 	}
-	t.running.Wait()
+	defer t.running.Wait()
+	return ending.Wait()
 }
 
 // ServicePaths reports how the next calls to a service will travel: one direct or relayed path for each task, or a

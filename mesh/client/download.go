@@ -34,6 +34,7 @@ func (c *Client) Manifest(ctx context.Context, r record.Receipt) (record.Manifes
 	if err != nil {
 		return m, wire.Refuse(wire.Unverified, "manifest: "+err.Error())
 	}
+	c.downloads.list(r.Job, m)
 	return m, nil
 }
 
@@ -58,8 +59,18 @@ func (c *Client) Body(ctx context.Context, j record.Job) (record.Body, error) {
 }
 
 // Read writes a blob's content to w, starting at the given byte offset, and verifies the content against its hash. If
-// the progress callback is not nil, it is called with the number of bytes received so far.
+// the progress callback is not nil, it is called with the number of bytes received so far. An output file that is read
+// from its start counts as downloaded, so the gateways no longer keep it beyond the job's retention.
 func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writer, progress func(int64)) error {
+	err := c.Preview(ctx, b, from, w, progress)
+	if err == nil && from == 0 && b.Size > 0 {
+		c.noteRead(b.Ref)
+	}
+	return err
+}
+
+// Preview is like Read for a caller that keeps no copy, so the blob does not count as downloaded.
+func (c *Client) Preview(ctx context.Context, b record.Blob, from uint64, w io.Writer, progress func(int64)) error {
 	if b.Size == 0 || from >= b.Size {
 		return nil
 	}
@@ -172,7 +183,7 @@ func (c *Client) blobError(what string, err error) error {
 		return wire.Refuse(wire.Denied, what+": "+err.Error())
 	case errors.Is(err, blob.ErrQuota):
 		next := "use smaller inputs, free space with meshctl job erase or meshctl data rm, " +
-			"or wait until the --retention of earlier jobs is over"
+			"or download the files of earlier jobs and wait until their --retention is over"
 		if !c.IsTeam() {
 			next = "add credits up to min_balance_ucr of meshctl mesh parameters, " + next
 		}

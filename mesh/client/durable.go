@@ -12,8 +12,8 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// An OrderError says that a durable service cannot continue from a client's calls. The next Call continues from the
-// service's own state.
+// An OrderError says that a durable service cannot continue from the calls that it has answered. The next Call
+// continues from the service's own state, but only after Client.AcceptLoss if the error has NeedsAcceptance.
 type OrderError = ordered.Error
 
 // MaxDurableMessage is the size in bytes of a durable service's largest request or reply.
@@ -105,11 +105,7 @@ func (c *Client) callerOf(job record.Ref, in *inbox) *ordered.Caller {
 		t.callers = map[record.Ref]*ordered.Caller{}
 	}
 	if t.callers[job] == nil {
-		send := func(ctx context.Context, a ordered.Attempt) (wire.OrderedReply, []byte, error) {
-			a.Job = job
-			return c.sendInOrder(ctx, in, a)
-		}
-		t.callers[job] = ordered.NewCaller(send)
+		t.callers[job] = ordered.NewCaller(orderedService{c, job, in})
 		if t.closed { // A closed caller never starts a goroutine, so nobody need wait for it.
 			t.callers[job].Close()
 		}
@@ -117,9 +113,34 @@ func (c *Client) callerOf(job record.Ref, in *inbox) *ordered.Caller {
 	return t.callers[job]
 }
 
+// AcceptLoss lets the client's next call to a durable service proceed although the service has lost answered calls, or
+// cannot be saved. Until a caller does that, each call fails with an OrderError. It does nothing for another job.
+func (c *Client) AcceptLoss(ctx context.Context, job record.Ref) error {
+	in, err := c.inboxOf(ctx, job)
+	if err == nil && in.isDurable {
+		c.callerOf(job, in).AcceptLoss()
+	}
+	return err
+}
+
+// EndCalls returns once the client's answered calls to a durable service no longer depend on the client, because a
+// gateway or a snapshot holds them. Calls without a reply fail, and a later call begins a new session. Close does the
+// same for all services, but waits only half a minute.
+func (c *Client) EndCalls(ctx context.Context, job record.Ref) error {
+	t := &c.services
+	t.mu.Lock()
+	caller := t.callers[job]
+	delete(t.callers, job)
+	t.mu.Unlock()
+	if caller == nil {
+		return nil
+	}
+	return caller.End(ctx)
+}
+
 // NextCall returns the number that a durable service's next call will have. It also reports whether the service has
-// resumed from a snapshot after losing its provider, and has had no call since. In that case, any calls from that
-// number on that were made earlier are lost, unless their caller repeats them.
+// resumed from a snapshot after losing its provider, and has had no call since. A caller that still has later calls
+// then repeats them.
 func (c *Client) NextCall(ctx context.Context, job record.Ref) (number uint64, resumed bool, _ error) {
 	rep, err := callJobGateway(ctx, c, job, wire.CallInOrder, wire.OrderedCall{Job: job})
 	return rep.Next, rep.Resumed, err

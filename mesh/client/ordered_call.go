@@ -24,13 +24,51 @@ type orderedPath struct {
 	direct *directCall // nil for the way through the gateway
 }
 
-// sendInOrder implements ordered.SendFunc. It uses a direct connection to the provider if there is one.
-func (c *Client) sendInOrder(
-	ctx context.Context, in *inbox, a ordered.Attempt,
+// An orderedService implements ordered.Service for one job.
+type orderedService struct {
+	client *Client
+	job    record.Ref
+	inbox  *inbox
+}
+
+// Begin implements ordered.Service. A gateway that keeps no calls knows only that a provider was lost.
+func (s orderedService) Begin(ctx context.Context, acceptsLoss bool) (wire.BeginReply, error) {
+	q := wire.BeginRequest{Job: s.job, AcceptsLoss: acceptsLoss}
+	rep, err := callJobGateway(ctx, s.client, s.job, wire.BeginCalls, q)
+	if !wire.IsUnknownRPC(err) {
+		return rep, err
+	}
+	next, isResumed, err := s.client.NextCall(ctx, s.job)
+	if isResumed && !acceptsLoss {
+		rep.Obstacle = "the service has lost its provider, and may have lost calls with it"
+	}
+	rep.Next = next
+	return rep, err
+}
+
+// Keep implements ordered.Service. With a gateway that keeps no calls, only a snapshot makes them safe.
+func (s orderedService) Keep(ctx context.Context, q wire.KeptCalls) (wire.KeepReply, error) {
+	q.Job = s.job
+	rep, err := callJobGateway(ctx, s.client, s.job, wire.KeepCalls, q)
+	if !wire.IsUnknownRPC(err) {
+		return rep, err
+	}
+	order, err := callJobGateway(ctx, s.client, s.job, wire.CallInOrder, wire.OrderedCall{Job: s.job})
+	return wire.KeepReply{IsSafe: order.Saved >= q.Answered}, err
+}
+
+// Send implements ordered.Service. It uses a direct connection to the provider if there is one. Questions go to the
+// gateway, which alone knows what is saved. So does a session's first call, by which the gateway learns of the session.
+func (s orderedService) Send(
+	ctx context.Context, a ordered.Attempt,
 ) (rep wire.OrderedReply, message []byte, err error) {
-	p := orderedPath{Client: c, inbox: in}
-	if a.Number != 0 && !a.IsRetry { // Only the gateway knows what is saved.
-		if call, isDirect := c.beginCall(a.Job); isDirect {
+	c := s.client
+	a.Job = s.job
+	p := orderedPath{Client: c, inbox: s.inbox}
+	if a.Number != 0 && !a.IsRetry {
+		if call, isDirect := c.beginCall(a.Job); isDirect && a.Number == a.First {
+			c.services.endCall(call, false, 0)
+		} else if isDirect {
 			p.direct, a.Lease = &call, call.route.Lease
 			defer func(begin time.Time) {
 				c.services.endCall(call, err == nil && rep.Outcome == wire.OrderAnswered, time.Since(begin))
@@ -95,7 +133,10 @@ func (p orderedPath) callProvider(ctx context.Context, q wire.OrderedCall) (rep 
 		}
 	}
 	rep, err = wire.Call(ctx, p.direct.link, p.direct.route.Node, wire.ServeInOrder, q)
-	rep.Saved = 0 // Only a gateway can say that a call is saved and may be forgotten.
+	rep.Saved = 0                                      // Only a gateway can say that a call is saved and may be forgotten.
+	if err == nil && rep.Outcome == wire.OrderBehind { // The gateway may keep the missing calls of earlier sessions.
+		err = wire.Refuse(wire.Unavailable, "call: the service lacks earlier calls")
+	}
 	return rep, err
 }
 

@@ -42,7 +42,7 @@ type Request struct {
 	Retries uint32
 	// Preemptions is how many times a task may be preempted by a task of a higher tier.
 	Preemptions uint32
-	Retention   time.Duration // how long outputs are kept; default 7 days
+	Retention   time.Duration // how long outputs are kept; by default 7 days, and files until they are downloaded
 	Expires     time.Duration // time allowed to find a provider; default 1 hour, plus Limits.Wall with Retries
 	Record      bool          // record transcripts so that tasks can be replayed
 	Service     bool          // the module serves requests; reaching its time limit counts as success
@@ -362,7 +362,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 		Shards: max(r.Shards, 1), Tier: cmp.Or(r.Tier, record.Bronze), MaxPrice: price, MaxTotal: total, Needs: r.Needs,
 		Limits: record.Limits{Memory: cmp.Or(r.Limits.Memory, 1<<30), Wall: r.wall(),
 			Output: cmp.Or(r.Limits.Output, 1<<30), VRAM: r.Limits.VRAM, Fuel: r.Limits.Fuel},
-		Retries: r.Retries, Preemptions: r.Preemptions, Retention: record.Span(cmp.Or(r.Retention, 7*24*time.Hour)),
+		Retries: r.Retries, Preemptions: r.Preemptions, Retention: r.retention(),
 		Expires: record.At(c.now().Add(r.startWindow())), Nonce: random(16), Delegate: delegate,
 		Audit: r.Audit, Auditors: r.Auditors, NoRetention: r.NoRetention, Check: c.checkMode(r),
 	}

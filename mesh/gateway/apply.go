@@ -69,6 +69,7 @@ func (g *Gateway) reactLocked(j *job, e follower.Entry) {
 	case e.Settle != nil:
 		g.fleet.LeaseEnded(j.signed.By(), g.jobs.endLease(e.Settle.Receipt.Value.Lease), e)
 	case e.Cut != nil:
+		j.calls.noteLoss()
 		began := g.jobs.endLease(e.Cut.Lease)
 		g.fleet.LeaseEnded(j.signed.By(), began, e)
 		if began.Lease != nil && e.By == g.env.ID && g.env.IsReady() {

@@ -234,6 +234,7 @@ func (g *Gateway) endAttempt(ctx context.Context, a *attempt) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	delete(j.attempts, shard)
+	j.tasks[shard].leavesBy = record.Millis(a.preemptDeadline.Load())
 	if ctx.Err() != nil {
 		return
 	}

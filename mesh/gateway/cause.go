@@ -37,8 +37,12 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 				j.signed.Value.MaxTotal+j.plan.Added),
 			Next: "submit it again, with a larger --max-total"}
 	case why == record.Expired && j.plan.IsAsleep():
+		next := "submit it again, with a longer --retention"
+		if j.signed.Value.KeepsOnlyCopies() {
+			next = "meshctl job result " + j.ref.JobID() + " --output-dir DIR"
+		}
 		return &wire.Error{Code: wire.NotFound, Text: "the service has slept until the end of its retention or its expiry",
-			Next: "submit it again, with a longer --retention"}
+			Next: next}
 	case why == record.Expired:
 		return &wire.Error{
 			Code: wire.NoMatch, Text: "no provider accepted the job before it expired", Next: "meshctl node status",

@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"slices"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/storage"
@@ -18,7 +20,8 @@ func (g *Gateway) keepStateLocked(j *job) bool {
 	chain, t := j.plan.Tasks[0].Chain, &j.tasks[0]
 	switch {
 	case j.endedLocked():
-		g.storage.ReleaseState(j.ref)
+		g.storage.ReleaseState(j.signed)
+		g.dropKeptCallsLocked(j)
 		if t.snapshot != nil && !g.storage.Has([]record.Blob{t.snapshot.Blob}) {
 			t.snapshot = nil
 		}
@@ -62,6 +65,7 @@ func (a *attempt) joinChainLocked() {
 	// signed. Its work and rent are therefore bounded by the time since the whole run began.
 	if a.Lease.Value.Renews != (record.Ref{}) {
 		a.begin = chain.Began + chain.Idle - env.MaxClockSkew
+		a.preemptDeadline.Store(int64(j.tasks[0].leavesBy))
 	}
 }
 
@@ -87,3 +91,12 @@ func (a *attempt) nextLeaseLocked(now record.Millis, pay record.Amount, drawn bo
 // isAsleepLocked reports whether a durable service has no run. It also requires that no attempt is active, because the
 // plan alone shows no lease in the moment between a settlement and its renewal.
 func (j *job) isAsleepLocked() bool { return j.plan.IsAsleep() && len(j.attempts) == 0 }
+
+// HostsService reports whether the gateway supervises an open lease of a durable service on its own node.
+func (g *Gateway) HostsService() bool {
+	return slices.ContainsFunc(g.jobs.withRole(roleSupervisor), func(j *job) bool {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		return j.signed.Value.IsDurable() && j.plan.Live() > 0 && j.plan.Tasks[0].Node == g.env.ID
+	})
+}

@@ -196,10 +196,14 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Metrics, g.taskMetrics)
 	wire.Handle(m, wire.Profile, g.taskProfile)
 	wire.Handle(m, wire.Erase, g.erase)
+	wire.Handle(m, wire.ReportDownloads, g.reportDownloads)
 	wire.Handle(m, wire.HandOver, g.acceptJob)
 	wire.HandleStream(m, wire.CheckJob, g.checkJob)
 	wire.Handle(m, wire.Request, g.request)
 	wire.Handle(m, wire.CallInOrder, g.callInOrder)
+	wire.Handle(m, wire.BeginCalls, g.beginCalls)
+	wire.Handle(m, wire.KeepCalls, g.keepCalls)
+	wire.Handle(m, wire.CopyCalls, g.copyCalls)
 	wire.HandleUpgrade(m, wire.RelayMessage, g.relayMessage)
 	g.storage.Register(m)
 	g.fleet.Register(m)
@@ -278,12 +282,14 @@ func (g *Gateway) run(ctx context.Context) error {
 	g.fleet.Refresh(ctx)
 	g.storage.RenewPublications(ctx)
 	g.retainer.renewAll(ctx)
+	g.storage.RenewUnfetched(g.env.Now())
 	g.env.SetReady()
 	for _, loop := range []func(context.Context){
 		g.env.Ledger.Follow, g.storage.Run, g.fleet.Run, g.verifier.Run, g.standBy,
 		func(ctx context.Context) { g.keepCheckpoints(ctx, covered) },
 		work.Every(250*time.Millisecond, func(context.Context) { g.scheduleAll() }),
 		work.Every(time.Second, func(context.Context) { g.preempt(); g.reservations.Supervise() }),
+		work.Every(time.Second, g.tendKeptCalls),
 		work.Every(time.Minute, g.retainer.renewAll),
 		g.answerChallenges,
 		work.Every(time.Minute, func(ctx context.Context) { g.sweep(g.env.Now()); g.fleet.Refresh(ctx) }),

@@ -32,6 +32,7 @@ type job struct {
 	failure   failureState
 	placement placementState
 	outputs   retainedOutputs
+	calls     keptCalls
 	// The pendingCancel field is set while a cancellation waits for the tasks' last steps.
 	pendingCancel *pendingCancel
 	// These fields are reported to clients.
@@ -69,6 +70,7 @@ type task struct {
 	audit       string // result of the audit, if any
 	snapshot    *snapshot
 	vouched     record.Amount // a recent voucher of the running lease that is not in the ledger
+	leavesBy    record.Millis // see attempt.preemptDeadline, which a renewal inherits
 	slow        *slowRun      // the run from which the task was moved, until it is proven slow
 }
 

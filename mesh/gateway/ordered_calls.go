@@ -5,6 +5,8 @@ import (
 	"io"
 	"time"
 
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/calllog"
 	"idlemesh/mesh/internal/delivery"
 	"idlemesh/mesh/wire"
 )
@@ -38,39 +40,109 @@ func (g *Gateway) routeCall(j *job) (wire.Route, error) {
 func (g *Gateway) callInOrder(
 	ctx context.Context, _ wire.Caller, q wire.OrderedCall,
 ) (none wire.OrderedReply, _ error) {
-	j, err := g.find(ctx, q.Job)
-	if err != nil {
-		return none, err
-	}
-	if !j.signed.Value.IsDurable() {
-		return none, wire.Refuse(wire.Invalid, "call: the service is not durable")
-	}
-	if q.Number == 0 {
-		if rep, isAnswered, err := g.answerWithoutProvider(j); isAnswered {
-			return rep, err
-		}
-	}
-	route, err := g.routeCall(j)
+	s, err := g.findDurable(ctx, q.Job)
 	if err != nil {
 		return none, err
 	}
 	begin := time.Now()
-	q.Lease, q.Signature = route.Lease, nil
-	if j.signed.Value.HasEvidence() {
-		if q.Signature, err = delivery.SignCall(g.env.Key, q); err != nil {
-			return none, err
-		}
+	rep, err := s.call(ctx, q)
+	if err == nil {
+		err = s.noteSession(ctx, q, rep)
 	}
-	rep, err := wire.Call(ctx, g.env.Open, route.Node, wire.ServeInOrder, q)
-	isAnswered := err == nil && rep.Outcome == wire.OrderAnswered
-	if isAnswered && j.signed.Value.HasParts() { // The tenant does not know which provider must have signed.
-		err = delivery.VerifyReply(&route, q, rep)
+	s.job.mu.Lock()
+	defer s.job.mu.Unlock()
+	s.job.addSavedLocked(&rep)
+	if err == nil && rep.Outcome == wire.OrderAnswered {
+		s.job.served.add(time.Since(begin))
 	}
+	return rep, err
+}
+
+// A durableService is a view of an open durable service, for the length of one request.
+type durableService struct {
+	*Gateway
+	job    *job
+	log    *calllog.Log
+	saved  uint64 // the number of calls in its settled snapshot
+	losses uint32 // see wire.BeginReply
+	// The untilLoss context ends with the next loss, so that no caller waits for the connection to a lost provider.
+	untilLoss context.Context
+}
+
+// findDurable returns an open durable service that uses this gateway.
+func (g *Gateway) findDurable(ctx context.Context, ref record.Ref) (durableService, error) {
+	j, err := g.find(ctx, ref)
+	if err != nil {
+		return durableService{}, err
+	}
+	return g.viewDurable(j)
+}
+
+func (g *Gateway) viewDurable(j *job) (s durableService, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.addSavedLocked(&rep)
-	if isAnswered {
-		j.served.add(time.Since(begin))
+	switch {
+	case !j.signed.Value.IsDurable():
+		return s, wire.Refuse(wire.Invalid, "call: the service is not durable")
+	case j.endedLocked():
+		return s, wire.Refuse(wire.NotFound, "call: the service has ended")
+	case !j.usesLocked(g.env.ID):
+		return s, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
+	}
+	s = durableService{Gateway: g, job: j, losses: j.plan.Tasks[0].Chain.Lost}
+	if snapshot := j.tasks[0].snapshot; snapshot != nil {
+		s.saved = snapshot.Calls
+	}
+	if j.calls.untilLoss == nil {
+		j.calls.untilLoss, j.calls.signalLoss = context.WithCancel(context.Background())
+	}
+	s.untilLoss = j.calls.untilLoss
+	s.log, err = g.callLogLocked(j)
+	return s, err
+}
+
+// call forwards a call or a question. If the service lacks calls that this gateway keeps, it repeats those first.
+func (s durableService) call(ctx context.Context, q wire.OrderedCall) (none wire.OrderedReply, _ error) {
+	if q.Number == 0 && !s.log.Has(s.saved+1) {
+		if rep, isAnswered, err := s.answerWithoutProvider(s.job); isAnswered {
+			return rep, err
+		}
+	}
+	route, err := s.routeCall(s.job)
+	if err != nil {
+		return none, err
+	}
+	rep, err := s.forward(ctx, route, q)
+	if err != nil || rep.Outcome != wire.OrderBehind || !s.log.Has(rep.Next) {
+		return rep, err
+	}
+	if err := s.repeatFrom(ctx, route, rep.Next); err != nil {
+		return none, err
+	}
+	return s.forward(ctx, route, q)
+}
+
+// forward sends one message to the service's provider.
+func (s durableService) forward(
+	ctx context.Context, route wire.Route, q wire.OrderedCall,
+) (rep wire.OrderedReply, err error) {
+	terms := s.job.signed.Value
+	q.Job, q.Lease, q.Signature = s.job.ref, route.Lease, nil
+	if terms.HasEvidence() {
+		if q.Signature, err = delivery.SignCall(s.env.Key, q); err != nil {
+			return rep, err
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.untilLoss, cancel)()
+	rep, err = wire.Call(ctx, s.env.Open, route.Node, wire.ServeInOrder, q)
+	if err != nil && s.untilLoss.Err() != nil {
+		err = wire.Refuse(wire.Unavailable, "call: the service has lost its node")
+	}
+	// The tenant does not know which provider must have signed.
+	if err == nil && rep.Outcome == wire.OrderAnswered && terms.HasParts() {
+		err = delivery.VerifyReply(&route, q, rep)
 	}
 	return rep, err
 }

@@ -7,6 +7,7 @@ import (
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/wire"
 )
 
 // An outputRetainer keeps the outputs of ended tasks until their job's retention is over.
@@ -24,6 +25,7 @@ type outputRetainer struct {
 type retainedOutputs struct {
 	manifests []record.Ref  // only appended to, so a renewal can read it without the lock
 	until     record.Millis // expiry that the last renewal has set
+	kept      int           // how many of the manifests the storage has been told to keep until their download
 }
 
 // applyLocked notes the outputs of a settlement, and renews all outputs a last time when the job ends. That
@@ -40,6 +42,7 @@ func (o outputRetainer) applyLocked(j *job, e follower.Entry) {
 			o.env.Log.Warn("cannot extend the retention of outputs", "job", j.ref.JobID(), "err", err)
 		}
 	}
+	o.storage.KeepResults(j.signed, j.resultsLocked(), j.logged.ended)
 	j.outputs = retainedOutputs{}
 }
 
@@ -52,6 +55,10 @@ func (o outputRetainer) renewAll(ctx context.Context) {
 		}
 		j.mu.Lock()
 		r, due := j.renewalLocked(o.env.Now())
+		if n := len(j.outputs.manifests); n > j.outputs.kept && !j.signed.Value.IsDurable() {
+			o.storage.KeepResults(j.signed, j.resultsLocked(), 0)
+			j.outputs.kept = n
+		}
 		j.mu.Unlock()
 		if !due {
 			continue
@@ -80,4 +87,28 @@ func (j *job) renewalLocked(end record.Millis) (_ storage.Renewal, due bool) {
 		}
 	}
 	return storage.Renewal{Until: until, Manifests: j.outputs.manifests, Failed: failed}, true
+}
+
+// resultsLocked returns the manifests of the tasks' present results that belong on this gateway. It leaves out those of
+// interrupted and rejected runs, which the tenant will never download.
+func (j *job) resultsLocked() (manifests []record.Ref) {
+	isHere := map[record.Ref]bool{}
+	for _, ref := range j.outputs.manifests {
+		isHere[ref] = true
+	}
+	for _, t := range j.tasks {
+		if t.receipt != nil && isHere[t.receipt.Value.Outputs] {
+			manifests = append(manifests, t.receipt.Value.Outputs)
+		}
+	}
+	return manifests
+}
+
+// reportDownloads handles the ReportDownloads RPC.
+func (g *Gateway) reportDownloads(ctx context.Context, _ wire.Caller, q wire.DownloadReport) (wire.Ack, error) {
+	j, err := g.find(ctx, q.Job)
+	if err != nil {
+		return wire.Ack{}, err
+	}
+	return wire.Ack{}, g.storage.MarkFetched(j.signed, q.Files)
 }

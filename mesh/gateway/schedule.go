@@ -169,8 +169,14 @@ func (g *Gateway) closeLocked(j *job, why record.Reason) {
 	if j.plan.HasOverslept(g.env.Now()) { // Its snapshot has had its retention.
 		unfinished = nil
 	}
+	state, hasState := unfinished[0]
+	keepsState := hasState && why == record.Expired && j.signed.Value.IsDurable() && j.signed.Value.KeepsOnlyCopies()
+	body := j.body
 	g.env.Work.Go(func(ctx context.Context) {
 		g.storage.KeepSnapshots(j.signed, unfinished)
+		if keepsState {
+			g.storage.KeepFinalState(j.signed, body, state.Snapshot)
+		}
 		err := g.env.Ledger.Write(ctx, record.Entry{
 			Kind: record.TypeClose, Stream: j.ref, Idem: follower.Idem("close", j.ref),
 			Close: &record.Close{Job: j.ref, Why: why, Detail: g.storage.StoreCause(j.signed, cause)},

@@ -232,13 +232,16 @@ func (n *Node) Start() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- n.Run(ctx) }()
-	n.stop = sync.OnceFunc(func() {
+	go func() {
+		defer close(done)
+		done <- n.Run(ctx)
+	}()
+	n.stop = func() { // A second caller waits on the channel, because a mutex would keep virtual time from passing.
 		cancel()
 		if err := <-done; err != nil {
 			m.t.Error(err)
 		}
-	})
+	}
 }
 
 // Stop stops the node and waits for it. To simulate a crash, call Cut first, so that peers get no shutdown messages.

@@ -134,45 +134,16 @@ func TestDurableServiceBillsEachCallOnce(t *testing.T) {
 	}
 }
 
-func TestDurableServiceSaysWhereItContinuesWithoutItsCaller(t *testing.T) {
+func TestCallerHearsThatAnotherHasTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startDurable(t, seller(10, 0), seller(20, 0))
+		s := startDurable(t, seller(10, 0))
 		s.callFor(time.Second)
-		time.Sleep(20 * time.Second) // An idle service saves its calls too.
-		saved := s.calls
-		s.callFor(time.Second)
-		must(t, s.c.Close())
-		s.m.Sellers[0].Crash()
-		time.Sleep(2 * time.Minute)
-		s.c = s.m.Client(s.m.Tenant)
-		if next, resumed, err := s.c.NextCall(t.Context(), s.job); next != saved+1 || !resumed || err != nil {
-			t.Fatalf("the next call is %d, want %d; resumed: %v; %v", next, saved+1, resumed, err)
-		}
-		s.calls = saved
-		s.callFor(time.Second)
-
 		other := s.calledService
 		other.c = s.m.Client(s.m.Tenant)
 		other.call(nil)
 		_, err := s.c.Call(t.Context(), s.job, nil)
 		if e, ok := errors.AsType[*client.OrderError](err); !ok || e.Next != s.calls+2 {
 			t.Errorf("after the call of another process: %v", err)
-		}
-	})
-}
-
-func TestDurableServiceSaysThatItHasStartedAnew(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := startDurable(t, seller(10, 0), seller(20, 0))
-		s.callFor(time.Second)
-		must(t, s.c.Close())
-		s.m.Sellers[0].Crash()
-		s.c = s.m.Client(s.m.Tenant)
-		for _, wait := range []time.Duration{time.Minute, untilAsleep} {
-			time.Sleep(wait)
-			if next, resumed, err := s.c.NextCall(t.Context(), s.job); next != 1 || !resumed || err != nil {
-				t.Errorf("the next call is %d; resumed: %v; %v", next, resumed, err)
-			}
 		}
 	})
 }

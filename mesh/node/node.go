@@ -217,7 +217,9 @@ func (n *Node) Run(ctx context.Context) error {
 	// The socket must stay open until all roles have stopped, because they notify their peers while shutting down.
 	serving, shut := context.WithCancel(context.WithoutCancel(ctx))
 	defer shut()
-	g, ctx := errgroup.WithContext(ctx)
+	running, stopRoles := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer stopRoles(nil)
+	g, running := errgroup.WithContext(running)
 	g.Go(func() error {
 		return n.endpoint.Serve(serving, n.handlers())
 	})
@@ -227,7 +229,7 @@ func (n *Node) Run(ctx context.Context) error {
 			roles.Add(1)
 			g.Go(func() error {
 				defer roles.Done()
-				return run(ctx)
+				return run(running)
 			})
 		}
 	}
@@ -235,7 +237,12 @@ func (n *Node) Run(ctx context.Context) error {
 		return n.guardKey(ctx, func() { start(n.runs...) })
 	})
 	close(n.ready)
-	<-ctx.Done()
+	select {
+	case <-running.Done():
+	case <-ctx.Done():
+		n.saveServices()
+		stopRoles(context.Cause(ctx))
+	}
 	roles.Wait()
 	shut()
 	err := g.Wait()

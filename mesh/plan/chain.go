@@ -111,9 +111,9 @@ func (s *State) Wake(now record.Millis) {
 	}
 }
 
-// HasOverslept reports whether a service has slept for the job's whole retention.
+// HasOverslept reports whether a service has slept for the whole retention that its tenant has chosen.
 func (s *State) HasOverslept(now record.Millis) bool {
-	return s.IsAsleep() && now > s.Tasks[0].Since+s.Job.Value.Retention
+	return s.IsAsleep() && !s.Job.Value.KeepsOnlyCopies() && now > s.Tasks[0].Since+s.Job.Value.Retention
 }
 
 // RenewalReserve returns the credits to set aside for the lease that renews a service's running lease, given that the

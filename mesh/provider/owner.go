@@ -107,6 +107,8 @@ func (p *Provider) reconcileDevice(d *device) {
 	}
 	if is.State == policy.Reclaimed {
 		p.reclaimLocked(d)
+	} else if d.plansToStop(s) {
+		p.moveServicesLocked(d)
 	}
 	if d.workers != nil {
 		d.workers.SetWithdrawn(withdrawn)

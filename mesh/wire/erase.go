@@ -25,3 +25,12 @@ type ForgetReply struct {
 
 // MaxForgotten limits the outputs in a ForgetReply, so that it fits in a frame.
 const MaxForgotten = 1 << 16
+
+// A DownloadReport names output files that their tenant has downloaded, so that they may expire.
+type DownloadReport struct {
+	Job   record.Ref   `cbor:"1,keyasint"`
+	Files []record.Ref `cbor:"2,keyasint"`
+}
+
+// Object implements Owned.
+func (q DownloadReport) Object() record.Ref { return q.Job }

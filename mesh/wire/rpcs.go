@@ -189,6 +189,9 @@ var (
 	TaskMemory = RPC[Ack, TaskMemoryReply]{"task-memory", Gateway}
 )
 
+// ReportDownloads is the gateway RPC with which a tenant says which of a job's output files it has.
+var ReportDownloads = RPC[DownloadReport, Ack]{"report-downloads", Owner}
+
 // ReportDeliveries is the gateway RPC with which a tenant says what its service has sent it.
 var ReportDeliveries = RPC[DeliveryReport, Ack]{"report-deliveries", Owner}
 
@@ -262,6 +265,12 @@ type Ack struct{}
 var (
 	CallInOrder  = RPC[OrderedCall, OrderedReply]{"call-in-order", Owner}
 	ServeInOrder = RPC[OrderedCall, OrderedReply]{"serve-in-order", Anyone} // open to the lease's parties
+
+	// These RPCs let answered calls outlast their caller; see KeptCalls.
+	BeginCalls = RPC[BeginRequest, BeginReply]{"begin-calls", Owner}
+	KeepCalls  = RPC[KeptCalls, KeepReply]{"keep-calls", Owner}
+	CopyCalls  = RPC[KeptCalls, Ack]{"copy-calls", Gateway}         // open to the job's gateways
+	SaveCalls  = RPC[SaveRequest, SaveReply]{"save-calls", Gateway} // open to the lease's parties
 
 	// These two RPCs carry a call's large request or reply by the same routes. Each upgrades its stream to raw bytes.
 	RelayMessage    = RPC[MessageTransfer, TransferReply]{"relay-message", Owner}

@@ -66,19 +66,17 @@ func (r *run) newDurableState() *durableState {
 	return &durableState{savedAt: time.Now()}
 }
 
-// isUnsaved reports whether the node lacks a snapshot of the service's state.
-func (r *run) isUnsaved() bool {
-	keeper, ok := r.control.(interface{ LacksSnapshot() bool })
-	return r.task.durable.isChanged || ok && keeper.LacksSnapshot()
-}
-
 // isServiceSaveDue reports whether a durable service has run long enough since its last snapshot, or has had enough
-// calls.
+// calls. A snapshot for which somebody waits skips the usual interval.
 func (r *run) isServiceSaveDue() bool {
 	d, s := r.task.durable, r.task.save
-	isLate := time.Since(d.savedAt) >= max(time.Duration(s.every/savesPerInterval), workPerSave*s.took)
+	interval := time.Duration(s.every / savesPerInterval)
+	if keeper, ok := r.control.(interface{ LacksSnapshot() bool }); ok && keeper.LacksSnapshot() {
+		interval = 0
+	}
+	isLate := time.Since(d.savedAt) >= max(interval, workPerSave*s.took)
 	isFull := d.received >= requestsBetweenSaves || r.tracer != nil && r.tracer.committed.Size >= traceBetweenSaves
-	return r.isUnsaved() && (isLate || isFull)
+	return d.isChanged && (isLate || isFull)
 }
 
 // serveCalls calls the guest's export serve for each request, until the run is stopped.
@@ -142,7 +140,7 @@ func (r *run) saveWhileIdle(ctx context.Context, m *module, g api.Module) error 
 	switch {
 	case r.shouldStop():
 		return sys.NewExitError(stoppedCode)
-	case r.isUnsaved():
+	case r.task.durable.isChanged:
 		if err := r.saveIfDue(ctx, m, g, 0); err != nil {
 			return err
 		}

@@ -97,11 +97,13 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 }
 
 // isLastChance reports whether a preemption is so near that the run must save itself now. The argument is the duration
-// of its last step.
+// of its last step. A durable service leaves at once, because it has no end to reach and its upload needs the time.
 func (r *run) isLastChance(took time.Duration) bool {
 	deadline := r.preemptDeadline()
-	return !deadline.IsZero() && r.task.save != nil && r.task.save.why == "" &&
-		time.Until(deadline) < 2*took+r.task.save.took+lastSaveMargin
+	if deadline.IsZero() || r.task.save == nil || r.task.save.why != "" {
+		return false
+	}
+	return r.task.durable != nil || time.Until(deadline) < 2*took+r.task.save.took+lastSaveMargin
 }
 
 // saveIfDue takes a snapshot if one is due. If that snapshot is the last before a preemption, it also ends the run.

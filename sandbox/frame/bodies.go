@@ -120,7 +120,7 @@ type Request struct {
 type Hold struct {
 	Still     bool `cbor:"1,keyasint,omitempty"` // the guest must pause
 	Uploading bool `cbor:"2,keyasint,omitempty"` // the previous snapshot is still being uploaded
-	Unsaved   bool `cbor:"3,keyasint,omitempty"` // the previous snapshot was not stored
+	Unsaved   bool `cbor:"3,keyasint,omitempty"` // somebody waits for the next snapshot
 }
 
 // A Measure asks the worker to benchmark its device. If Limit is zero, the worker skips the benchmark and checks the

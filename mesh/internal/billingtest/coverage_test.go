@@ -18,6 +18,7 @@ func (c coverage) add(w *world) {
 	for what, is := range map[string]bool{
 		"default asks": w.asks == defaultAsks, "dearer checkers": w.asks == dearerAsks, "a small provider": w.otherIsSmall,
 		"one owner": w.oneOwner, "a gateway that sells": w.gatewaySells, "a small gateway": w.gateway == small,
+		"callers that exit": w.callersExit, "a service on the gateway": w.gatewayHosts, "a preemption": w.hasPreempted.Load(),
 	} {
 		if is {
 			c.count("meshes with", what)

@@ -27,7 +27,10 @@ const nap = wire.SleepAfter + 20*time.Second
 
 // serviceTime returns a durable service's time limit. It leaves time for the calls after a loss.
 func (w *world) serviceTime() time.Duration {
-	if w.sleeps {
+	switch {
+	case w.hasOneFault:
+		return 2 * nap
+	case w.sleeps:
 		return nap + 3*longOutage
 	}
 	return 3 * longOutage
@@ -37,7 +40,7 @@ func (w *world) serviceTime() time.Duration {
 // unless its result is wanted.
 func (w *world) callInOrder(ctx context.Context, j *job) {
 	h, count := &j.calls, 0
-	for i := 0; i < steps && delay.Sleep(ctx, stepTime); i++ {
+	for i := 0; i < steps && delay.Sleep(ctx, w.pauseBefore(i)); i++ {
 		if w.sleeps && i == steps/2 && !delay.Sleep(ctx, nap) {
 			return
 		}
@@ -46,12 +49,15 @@ func (w *world) callInOrder(ctx context.Context, j *job) {
 			request = slices.Repeat(request, trace.MaxInline+1)
 		}
 		h.sent++
-		sums, err := w.tenant.Call(ctx, j.Job, request)
+		sums, err := w.call(ctx, j, request)
 		if err != nil {
 			w.logf("tenant: call %d: %v", i+1, err)
 			w.assertCallMayFail(j, err)
 			h.hasFailed = true
 			continue
+		}
+		if i == 0 && w.isPreempted {
+			w.inBackground("preempt", w.preempt)
 		}
 		h.answered++
 		count++
@@ -67,7 +73,7 @@ func (w *world) callInOrder(ctx context.Context, j *job) {
 	}
 }
 
-// A call fails only if its service has ended, its tenant is off, or a peer has lied to it.
+// A call fails only if its service has ended or cannot be saved, its tenant is off, or a peer has lied to it.
 func (w *world) assertCallMayFail(j *job, err error) {
 	isLie := func(f firing) bool {
 		return !slices.Contains([]fault{"", silence, hangUp, unavailable, internal}, f.fault)
@@ -75,8 +81,8 @@ func (w *world) assertCallMayFail(j *job, err error) {
 	hasEnded := wire.Is(err, wire.NotFound) || errors.Is(err, context.Canceled)
 	_, isOutOfOrder := errors.AsType[*client.OrderError](err)
 	hasNoRoom := wire.Is(err, wire.Funds) && w.largeRequests
-	if !hasEnded && !hasNoRoom && !(isOutOfOrder && (w.cheats() || j.calls.hasFailed)) &&
-		!slices.ContainsFunc(w.firings(), isLie) {
+	if w.hasOneFault || !hasEnded && !hasNoRoom && !isRefusedAsUnsaved(err) &&
+		!(isOutOfOrder && (w.cheats() || j.calls.hasFailed)) && !slices.ContainsFunc(w.firings(), isLie) {
 		w.t.Errorf("a call of a durable service fails: %v", err)
 	}
 }

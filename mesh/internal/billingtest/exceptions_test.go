@@ -37,7 +37,7 @@ const (
 
 func (a action) condition() condition {
 	switch a {
-	case crash, switchOff, disconnect:
+	case crash, switchOff, cleanWhileOff, disconnect:
 		return away
 	case pause, drain, closeWindow, fillDisk:
 		return offMarket

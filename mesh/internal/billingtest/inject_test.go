@@ -67,7 +67,7 @@ func (in *injector) firings() []firing {
 func (w *world) reach(p point) (o outcome) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.armed {
+	if !w.armed || w.hasOneFault && w.tenant.current.Load() == nil { // A failed submission has no call to lose.
 		return o
 	}
 	w.passed[p.class]++

@@ -221,7 +221,7 @@ func (w *world) assertAcceptedResultsAreRight() {
 	}
 	isUndisturbed := len(w.fired) == 0 && !w.cheats() && !w.tightBudget && w.gateway == fast
 	hasResult := func(j *job) bool { return j.isRead || j.calls.answered == steps }
-	if isUndisturbed && !slices.ContainsFunc(w.tenant.jobs, hasResult) {
+	if (isUndisturbed || w.hasOneFault) && !slices.ContainsFunc(w.tenant.jobs, hasResult) {
 		w.t.Error("an undisturbed job has no result")
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/node"
 	"idlemesh/mesh/policy"
 )
 
@@ -39,6 +40,7 @@ const (
 	raisePrice     action = "raise the price"
 	limitResources action = "limit resources"
 	freeCaches     action = "free the caches"
+	cleanWhileOff  action = "switch off, and free the caches"
 )
 
 // A machine is a node with the actions that are in force on it.
@@ -77,6 +79,10 @@ func (w *world) perform(e event) {
 		return
 	}
 	w.begin(m, e.action)
+	if e.action == cleanWhileOff {
+		_, err := node.FreeCaches(m.Config.Dir)
+		w.must(err)
+	}
 	undo := func() { w.end(m, e.action) }
 	switch e.lasts {
 	case forGood:
@@ -113,7 +119,7 @@ func (w *world) enforce(m *machine) {
 	m.Config.Policy = m.policy()
 	wasOff := m.isOff
 	cannotStart := wasOff && m.Config.Keeper && m.has(fillDisk) // A ledger refuses to open on a full disk.
-	m.isOff = m.has(crash) || m.has(switchOff) || cannotStart
+	m.isOff = m.has(crash) || m.has(switchOff) || m.has(cleanWhileOff) || cannotStart
 	switch {
 	case m.isOff:
 		m.Stop()

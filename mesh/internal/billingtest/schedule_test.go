@@ -57,13 +57,18 @@ type setting struct {
 	wrongFrom              int  // the subject miscalculates from this step on; zero means never
 	overbills              bool
 	withholds              withholding
-	excuse                 fault // with which the subject withholds
-	sleeps, largeRequests  bool  // these concern a durable service
+	excuse                 fault         // with which the subject withholds
+	sleeps, largeRequests  bool          // these concern a durable service
+	callersExit            bool          // each of its calls has a client of its own
+	isPreempted            bool          // by a job of a higher tier
+	preemptionPause        time.Duration // shifts the calls against that
+	hasOneFault            bool          // so every call must succeed
 
 	asks         asks
 	otherIsSmall bool // like a small gateway, the other provider lacks the memory for a task
 	oneOwner     bool // of all providers
 	gatewaySells bool
+	gatewayHosts bool // it gets the job first, instead of the subject
 }
 
 func (s setting) cheats() bool { return s.wrongFrom > 0 || s.overbills }
@@ -76,6 +81,7 @@ const (
 	checkMessage class = "message of a check"
 	storedFile   class = "stored file"
 	subjectStep  class = "step"
+	callEnd      class = "reply or exit of a caller"
 	afterwards   class = "pause afterwards" // the job and its checks have ended, or are stuck
 )
 
@@ -123,6 +129,9 @@ func pick[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] 
 // firstDurableSeed is above the seeds that had found faults before there were durable services.
 const firstDurableSeed = 10_000
 
+// firstExitingSeed is above the seeds that had found faults before callers could exit.
+const firstExitingSeed = 2000
+
 // firstSmallMeshSeed is above the seeds that had found faults before the machines could differ.
 const firstSmallMeshSeed = 8000
 
@@ -134,6 +143,7 @@ func newSchedule(seed uint64, isDurable bool) schedule {
 	if more.oneIn(6) && seed >= firstDurableSeed || isDurable {
 		s.kind, s.sleeps, s.largeRequests = durable, more.oneIn(4), more.oneIn(3)
 		s.snapshots = !more.oneIn(4)
+		s.callersExit = more.oneIn(3) && seed >= firstExitingSeed
 	}
 	if s.kind == resumed || (s.kind == pooled || s.kind == durable) && d.oneIn(2) {
 		s.events = append(s.events, event{class: subjectStep, n: steps/2 + d.IntN(steps/2), target: theSubject,

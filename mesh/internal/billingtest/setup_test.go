@@ -36,6 +36,10 @@ type hardware struct {
 	saveEvery    time.Duration
 }
 
+func (h hardware) device() kernel.Info {
+	return kernel.Info{Model: "rtx4090", Backend: "simulated", VRAM: h.deviceMemory, Speed: 1000, Simulated: true}
+}
+
 func (s setting) hardware() hardware {
 	h := hardware{stepWork: 100 * time.Millisecond, deviceMemory: 24 << 30}
 	if s.large {
@@ -130,6 +134,11 @@ func (w *world) configureMember(n *meshtest.Node, h hardware) {
 		m.usual = policy.Policy{Floor: 2 * highFloor, Slots: 1}
 		n.Config.Provider, n.Config.Policy, n.Config.Operator = true, m.usual, w.operator.ID()
 	}
+	if w.gatewayHosts {
+		m.usual.Floor = lowFloor / 2
+		n.Config.Policy, n.Config.SaveEvery = m.usual, h.saveEvery
+		n.Config.Workers.Start = meshtest.Cheat(meshtest.Call.Honest).StartAs(h.device())
+	}
 	n.Config.CheckMemory = h.checkMemory
 	if h.gatewayStep > 0 {
 		n.Config.Workers.Start = (&meshtest.SlowCPU{Each: h.gatewayStep}).Start
@@ -138,7 +147,7 @@ func (w *world) configureMember(n *meshtest.Node, h hardware) {
 
 func (w *world) newProvider(r role, h hardware) *machine {
 	m := w.newMachine(r, &meshtest.Node{})
-	device := kernel.Info{Model: "rtx4090", Backend: "simulated", VRAM: h.deviceMemory, Speed: 1000, Simulated: true}
+	device := h.device()
 	if r == theOther && w.otherIsSmall {
 		device.VRAM = tooLittleMemory
 	}

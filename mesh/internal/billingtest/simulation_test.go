@@ -41,7 +41,7 @@ func playSeed(t *testing.T, seed uint64, counts coverage) {
 
 func playSchedule(t *testing.T, seed uint64, s schedule, counts coverage) {
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
-		t.Logf("-first-seed %d -schedules 1 -only-durable=%v: %v", seed, s.kind == durable, s)
+		t.Logf("-first-seed %d -schedules 1 -single-faults 1 -only-durable=%v: %v", seed, s.kind == durable, s)
 		defer time.AfterFunc(hangLimit, func() { panic(fmt.Sprintf("seed %d hangs: %v", seed, s)) }).Stop()
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, s)
@@ -66,7 +66,7 @@ const (
 func (w *world) play() {
 	w.arm(true)
 	w.startTenant()
-	if w.sleeps {
+	if w.sleeps || w.isPreempted {
 		w.runUntil(nap, func() bool { return w.tenant.busy.Load() == 0 })
 	}
 	w.runUntil(briefPatience, w.isAtRest)

@@ -101,6 +101,9 @@ func (w *world) request(steps int) (_ client.Request, right string) {
 	case durable:
 		r.Expires, r.Limits.Wall = 10*time.Minute, uint64(w.serviceTime().Milliseconds())
 		right = ""
+		if w.isPreempted {
+			r.Tier, r.Preemptions = record.Bronze, 1
+		}
 	}
 	if w.audited {
 		r.Audit = record.AuditAny

@@ -26,6 +26,8 @@ type world struct {
 	stepWork record.Work
 	hasBegun atomic.Bool // the probations are over
 	tenant   tenant
+	// The hasPreempted field is set once a job has run in the slot of a durable service.
+	hasPreempted atomic.Bool
 
 	operator identity.Key   // of every provider; its messages meet no faults
 	observer *client.Client // has that key

@@ -17,9 +17,6 @@ import (
 const (
 	// retryPause is the time between a failed attempt and the next.
 	retryPause = 100 * time.Millisecond
-	// pollEvery is how often a caller with unsaved calls asks the service for its position. The answer lets it forget
-	// the calls that are saved, and repeat those that were lost, even if it has no new call to make.
-	pollEvery = 2 * time.Second
 	// New calls wait while those that the caller keeps have maxUnsaved bytes. The service saves itself well before that,
 	// so the caller then asks every fullPollEvery. The calls fail if nothing is saved for maxFullTime.
 	maxUnsaved    = trace.MaxMessage
@@ -39,6 +36,8 @@ type driver struct {
 	waiting []*call  // calls without a number yet
 	// answered is the number of the last call of an abandoned session that has had its reply, or zero.
 	answered uint64
+	isEnding bool  // End has been called, so no new call starts
+	failure  error // has ended the session since then
 
 	round    context.Context
 	endRound context.CancelFunc
@@ -54,7 +53,8 @@ type driver struct {
 type outcome struct {
 	q       wire.OrderedCall
 	rep     wire.OrderedReply
-	message []byte // in the reply's envelope
+	message []byte          // in the reply's envelope
+	begun   wire.BeginReply // answers the question of a driver without a session
 	err     error
 }
 
@@ -70,19 +70,21 @@ func (d *driver) run() {
 	defer d.attempts.Wait()
 	var poll <-chan time.Time
 	for {
-		if poll == nil && d.session != nil && len(d.session.log) > 0 {
+		if poll == nil && d.session != nil {
 			poll = time.After(d.pollPause())
 		}
 		select {
 		case <-d.life.Done():
 			return
 		case x := <-d.incoming:
-			d.waiting = append(d.waiting, x)
+			d.admit(x)
+		case reply := <-d.ending:
+			reply <- d.end()
 		case o := <-d.outcomes:
 			d.handle(o)
 		case <-poll:
 			poll = nil
-			d.ask()
+			d.poll()
 		}
 		d.numberWaitingCalls()
 		d.sendCalls()
@@ -93,7 +95,7 @@ func (d *driver) pollPause() time.Duration {
 	if d.session.bytes >= maxUnsaved/2 {
 		return fullPollEvery
 	}
-	return pollEvery
+	return wire.PollEvery
 }
 
 // numberWaitingCalls gives the waiting calls their numbers by adding them to the session, as far as maxUnsaved allows.
@@ -102,7 +104,7 @@ func (d *driver) numberWaitingCalls() {
 	d.waiting = slices.DeleteFunc(d.waiting, func(x *call) bool { return x.ctx.Err() != nil })
 	if d.session == nil {
 		if len(d.waiting) > 0 {
-			d.ask()
+			d.begin()
 		}
 		return
 	}
@@ -150,26 +152,45 @@ func (d *driver) sendCalls() {
 	}
 }
 
-// ask finds out which call the service needs next, and which it has saved.
-func (d *driver) ask() {
+// begin asks for the number of a new session's first call.
+func (d *driver) begin() {
 	if d.isAsking {
 		return
 	}
 	d.isAsking = true
-	var q wire.OrderedCall
-	if d.session != nil {
-		q.Session, q.Oldest = d.session.id, d.session.oldest
+	d.inRound(func(round context.Context) (o outcome) {
+		o.begun, o.err = d.service.Begin(round, d.accepts.Load())
+		return o
+	})
+}
+
+// poll finds out which call the service needs next, and which it has saved. The caller can thus forget calls and repeat
+// lost ones even if it has no new call to make. The question also tells the gateway which calls have been answered, so
+// it waits while some of them are being repeated.
+func (d *driver) poll() {
+	s := d.session
+	if s == nil || d.isAsking || slices.ContainsFunc(s.log[s.oldest-s.base:], (*call).isRepeat) {
+		return
 	}
-	d.attempt(Attempt{OrderedCall: q})
+	d.isAsking = true
+	d.attempt(Attempt{Session: s.id, Oldest: s.oldest})
 }
 
 func (d *driver) attempt(a Attempt) {
+	a.IsRetry = d.isRetrying || a.IsRepeat && a.Large == nil // The direct path may still lead to the lost provider.
+	d.inRound(func(round context.Context) outcome {
+		rep, message, err := d.service.Send(round, a)
+		return outcome{q: a.OrderedCall, rep: rep, message: message, err: err}
+	})
+}
+
+// inRound sends a message in the background, and passes its outcome to the event loop unless the round ends first.
+func (d *driver) inRound(send func(context.Context) outcome) {
 	round := d.round
-	a.IsRetry = d.isRetrying
 	d.attempts.Go(func() {
-		rep, message, err := d.send(round, a)
+		o := send(round)
 		select {
-		case d.outcomes <- outcome{a.OrderedCall, rep, message, err}:
+		case d.outcomes <- o:
 		case <-round.Done():
 		}
 	})
@@ -195,13 +216,13 @@ func (d *driver) handle(o outcome) {
 	}
 	switch {
 	case o.err != nil && isQuestion && s != nil && !wire.Is(o.err, wire.NotFound): // The next poll asks again.
-	case wire.Is(o.err, wire.Unavailable) || wire.Is(o.err, wire.Internal):
+	case isTransient(o.err):
 		d.isRetrying = true
 		d.nextRound(retryPause)
 	case o.err != nil:
 		d.abandon(o.err)
 	case s == nil:
-		d.beginSession(max(o.rep.Next, 1))
+		d.beginSession(o.begun)
 	case o.rep.Outcome == wire.OrderBehind && o.rep.Next < o.q.Oldest:
 		d.repeatFrom(o.rep.Next)
 	case isQuestion:
@@ -218,29 +239,26 @@ func (d *driver) handle(o outcome) {
 // abandon ends the session after an error that says nothing about the service's state.
 func (d *driver) abandon(err error) {
 	if s := d.session; s != nil {
-		d.answered = s.base - 1
-		for i, x := range s.log {
-			if x.done == nil {
-				d.answered = s.base + uint64(i)
-			}
-		}
+		d.answered = s.answered
 	}
 	d.fail(err)
 }
 
-// beginSession continues at the service's next call, unless the service has lost calls of an abandoned session.
-func (d *driver) beginSession(next uint64) {
-	answered := d.answered
-	d.answered = 0
-	if next <= answered {
-		d.fail(errLost(next, answered))
-		return
+// beginSession continues at the service's next call, unless the service has lost calls and nobody has accepted that.
+func (d *driver) beginSession(rep wire.BeginReply) {
+	next := max(rep.Next, 1)
+	switch {
+	case rep.Obstacle != "":
+		d.fail(&Error{Why: rep.Obstacle, Next: next, NeedsAcceptance: true})
+	case next <= d.answered && !d.accepts.Load():
+		d.fail(errLost(next, d.answered))
+	default:
+		d.session, d.answered = newSession(next, rep.Losses), 0
 	}
-	d.session = newSession(next)
 }
 
 func errLost(from, to uint64) error {
-	return &Error{Next: from,
+	return &Error{Next: from, NeedsAcceptance: true,
 		Why: fmt.Sprintf("the service has lost its calls %d to %d, and this caller does not have them", from, to)}
 }
 
@@ -255,6 +273,7 @@ func (d *driver) deliver(o outcome) {
 			Why: fmt.Sprintf("two providers have given different replies to call %d, so one is faulty", o.q.Number)})
 	default:
 		d.isRetrying = false
+		d.accepts.Store(false)
 		x.replyHash = hash
 		x.finish(o.message, nil)
 		d.session.markAnswered(o.q.Number)
@@ -265,7 +284,7 @@ func (d *driver) deliver(o outcome) {
 func (d *driver) repeatFrom(next uint64) {
 	s := d.session
 	if next < s.base {
-		d.fail(errLost(next, s.base-1))
+		d.abandon(errLost(next, s.base-1))
 		return
 	}
 	d.nextRound(0)
@@ -286,26 +305,37 @@ func (d *driver) giveWay(o outcome) {
 	}
 	d.nextRound(0)
 	s.log[0].sends = 0
-	d.session, d.waiting = nil, append(s.log, d.waiting...)
+	d.session = nil
+	if !d.isEnding {
+		d.waiting = append(s.log, d.waiting...)
+	}
 }
 
 // fail ends the session and all its calls with an error. If no call is waiting, the next call gets the error, because
 // the program must learn that the service's state no longer follows from its own calls.
 func (d *driver) fail(err error) {
 	d.nextRound(0)
-	calls, hadSession := d.waiting, d.session != nil
-	if hadSession {
-		calls = append(calls, d.session.log...)
+	calls, s := d.waiting, d.session
+	if s != nil {
+		calls = append(calls, s.log...)
 	}
 	d.session, d.waiting = nil, nil
 	isHeard := slices.ContainsFunc(calls, func(x *call) bool { return x.done != nil && x.ctx.Err() == nil })
 	for _, x := range calls {
 		x.finish(nil, err)
 	}
-	if hadSession && !isHeard {
+	if s == nil {
+		return
+	}
+	if !wire.Is(err, wire.NotFound) && !d.leave(s) && d.isEnding {
+		d.failure = err
+	}
+	if !isHeard && !d.isEnding {
 		select {
 		case x := <-d.incoming:
 			x.finish(nil, err)
+		case reply := <-d.ending:
+			reply <- d.end()
 		case <-d.life.Done():
 		}
 	}

@@ -1,7 +1,6 @@
 package ordered
 
 import (
-	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,13 +12,13 @@ func TestCallerHearsOfALossAfterAnotherError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeService)
 		var isFull atomic.Bool
-		c := NewCaller(func(ctx context.Context, a Attempt) (wire.OrderedReply, []byte, error) {
+		f.intercept = func(wire.OrderedReply) error {
 			if isFull.Swap(false) {
-				return wire.OrderedReply{}, nil, wire.Refuse(wire.Funds, "no room")
+				return wire.Refuse(wire.Funds, "no room")
 			}
-			return f.send(ctx, a)
-		})
-		defer c.Close()
+			return nil
+		}
+		c := newCaller(t, f)
 		wantReply(t, c, "a", "1 a")
 		isFull.Store(true)
 		if _, err := c.Call(t.Context(), []byte("b")); !wire.Is(err, wire.Funds) {
@@ -27,6 +26,7 @@ func TestCallerHearsOfALossAfterAnotherError(t *testing.T) {
 		}
 		f.locked(f.crash)
 		wantError(t, c, "lost its calls 1 to 1", 1)
+		c.AcceptLoss()
 		wantReply(t, c, "c", "1 c")
 	})
 }

@@ -1,5 +1,5 @@
 // Package ordered is the caller's side of a durable service. It numbers the calls, keeps those that the service has not
-// saved, and repeats them when the service has resumed from a snapshot.
+// saved, and repeats them when the service has resumed from a snapshot. When a session ends, a gateway takes them over.
 //
 // Each call takes effect once, and after those whose Call or Start had returned before. If that cannot hold, the caller
 // gets an Error instead of a reply from another history. A Caller is safe for concurrent use.
@@ -17,14 +17,21 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox/trace"
 )
 
-// A SendFunc sends a call once, and verifies the signature of its reply. It also returns the message of that reply. An
-// Unavailable error makes the Caller try again.
-type SendFunc func(context.Context, Attempt) (_ wire.OrderedReply, message []byte, _ error)
+// A Service sends a Caller's messages, each once. An Unavailable error makes the Caller try again.
+type Service interface {
+	// Begin asks for the number of a new session's first call.
+	Begin(ctx context.Context, acceptsLoss bool) (wire.BeginReply, error)
+	// Send sends a call or a question, and verifies the signature of its reply. It also returns the message of that reply.
+	Send(context.Context, Attempt) (_ wire.OrderedReply, message []byte, _ error)
+	// Keep hands the calls of a session that has ended to a gateway.
+	Keep(context.Context, wire.KeptCalls) (wire.KeepReply, error)
+}
 
 // An Attempt is one sending of a call.
 type Attempt struct {
@@ -43,6 +50,8 @@ type Error struct {
 	Why string
 	// Next is the number of the call from which the service continues.
 	Next uint64
+	// NeedsAcceptance says that every call fails in this way until a caller accepts the loss.
+	NeedsAcceptance bool
 }
 
 // Error implements error.
@@ -54,8 +63,10 @@ var errClosed = errors.New("call: the client is closed")
 
 // A Caller calls one service.
 type Caller struct {
-	send     SendFunc
+	service  Service
+	accepts  atomic.Bool // see AcceptLoss
 	incoming chan *call
+	ending   chan chan remainder
 	life     context.Context
 	stop     context.CancelFunc
 	start    sync.Once
@@ -63,10 +74,13 @@ type Caller struct {
 }
 
 // NewCaller returns a caller, which must be closed.
-func NewCaller(send SendFunc) *Caller {
+func NewCaller(s Service) *Caller {
 	life, stop := context.WithCancel(context.Background())
-	return &Caller{send: send, incoming: make(chan *call), life: life, stop: stop}
+	return &Caller{service: s, incoming: make(chan *call), ending: make(chan chan remainder), life: life, stop: stop}
 }
+
+// AcceptLoss lets the next call begin a session although the service has lost calls or cannot be saved.
+func (c *Caller) AcceptLoss() { c.accepts.Store(true) }
 
 // Call sends a request of at most trace.MaxMessage bytes and returns the reply. It waits for as long as the service is
 // unavailable. If ctx is cancelled first, the call may still take effect.
@@ -87,7 +101,7 @@ func (c *Caller) Start(ctx context.Context, request []byte) (wait func() ([]byte
 
 // enqueue hands a call to the driver, unless the caller is closed or ctx is cancelled first.
 func (c *Caller) enqueue(ctx context.Context, x *call) (wait func() ([]byte, error)) {
-	c.start.Do(func() { c.driving.Go(func() { newDriver(c).run() }) })
+	c.startDriver()
 	done := x.done
 	select {
 	case c.incoming <- x:
@@ -110,7 +124,11 @@ func (c *Caller) enqueue(ctx context.Context, x *call) (wait func() ([]byte, err
 	}
 }
 
-// Close ends all calls, and forgets those that the service has not saved.
+func (c *Caller) startDriver() {
+	c.start.Do(func() { c.driving.Go(func() { newDriver(c).run() }) })
+}
+
+// Close ends all calls, and forgets those that the service has not saved. End keeps them.
 func (c *Caller) Close() {
 	c.stop()
 	c.start.Do(func() {})

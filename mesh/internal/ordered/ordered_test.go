@@ -24,6 +24,21 @@ type fakeService struct {
 	salt    string    // changes the replies
 	// The fault function, if it is not nil, is called before and after each attempt, and says whether that is lost.
 	fault func() bool
+	// The intercept function, if it is not nil, may replace the error of an attempt.
+	intercept func(wire.OrderedReply) error
+	kept      []wire.KeptCalls
+}
+
+func (f *fakeService) Begin(ctx context.Context, _ bool) (wire.BeginReply, error) {
+	rep, _, err := f.Send(ctx, Attempt{})
+	return wire.BeginReply{Next: rep.Next}, err
+}
+
+func (f *fakeService) Keep(_ context.Context, q wire.KeptCalls) (wire.KeepReply, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.kept = append(f.kept, q)
+	return wire.KeepReply{IsSafe: len(q.Calls) > 0 || uint64(f.saved) >= q.Answered}, nil
 }
 
 func (f *fakeService) save()  { f.saved, f.session[1] = len(f.state), f.session[0] }
@@ -35,7 +50,7 @@ func (f *fakeService) locked(do func()) {
 	do()
 }
 
-func (f *fakeService) send(ctx context.Context, a Attempt) (rep wire.OrderedReply, message []byte, err error) {
+func (f *fakeService) Send(ctx context.Context, a Attempt) (rep wire.OrderedReply, message []byte, err error) {
 	q := a.OrderedCall
 	for waits := true; waits && err == nil; err = ctx.Err() {
 		time.Sleep(time.Duration(1+q.Number%7) * time.Millisecond)
@@ -49,6 +64,9 @@ func (f *fakeService) send(ctx context.Context, a Attempt) (rep wire.OrderedRepl
 		if isLost {
 			return wire.OrderedReply{}, nil, wire.Refuse(wire.Unavailable, "lost")
 		}
+	}
+	if err == nil && f.intercept != nil {
+		err = f.intercept(rep)
 	}
 	return rep, rep.Data, err
 }
@@ -69,7 +87,7 @@ func (f *fakeService) serve(q wire.OrderedCall) (rep wire.OrderedReply, waits bo
 }
 
 func newCaller(t *testing.T, f *fakeService) *Caller {
-	c := NewCaller(f.send)
+	c := NewCaller(f)
 	t.Cleanup(c.Close)
 	return c
 }
@@ -138,6 +156,8 @@ func TestServiceSaysFromWhichCallItContinues(t *testing.T) {
 		f.locked(f.crash)
 		time.Sleep(time.Minute)
 		wantError(t, c, "lost its calls 2 to 2", 2)
+		wantError(t, c, "lost its calls 2 to 3", 2)
+		c.AcceptLoss()
 		wantReply(t, c, "d", "2 d")
 	})
 }
@@ -193,12 +213,11 @@ func TestNextCallHearsOfARepeatThatHasFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeService)
 		c, forged := newCaller(t, f), wire.Refuse(wire.Unverified, "forged")
-		c.send = func(ctx context.Context, a Attempt) (wire.OrderedReply, []byte, error) {
-			rep, message, err := f.send(ctx, a)
+		f.intercept = func(rep wire.OrderedReply) error {
 			if strings.HasSuffix(string(rep.Data), "!") {
-				return rep, nil, forged
+				return forged
 			}
-			return rep, message, err
+			return nil
 		}
 		wantReply(t, c, "a", "1 a")
 		f.locked(func() {
@@ -237,7 +256,7 @@ func TestCallerKeepsOnlyUnsavedCalls(t *testing.T) {
 			}
 		}
 		f.locked(f.save)
-		time.Sleep(2 * pollEvery)
+		time.Sleep(2 * wire.PollEvery)
 		if _, err := c.Call(t.Context(), request); err != nil {
 			t.Errorf("after a snapshot: %v", err)
 		}

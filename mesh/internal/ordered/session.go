@@ -20,7 +20,7 @@ type call struct {
 	sends      int               // attempts so far
 	races      int               // sessions that it has failed to begin
 	isAnswered bool              // since the service has last resumed
-	replyHash  [sha256.Size]byte // hash of the reply's envelope, once Caller.Call has returned it
+	replyHash  [sha256.Size]byte // hash of the reply's envelope, once it has come
 }
 
 // newCall returns a call with its own copy of the request. A large request is copied while it is being hashed.
@@ -47,7 +47,9 @@ type result struct {
 
 // isRepeat reports whether the call has already returned a reply, but was lost with the service's provider and must run
 // again.
-func (x *call) isRepeat() bool { return x.done == nil && !x.isAnswered }
+func (x *call) isRepeat() bool { return x.hasReply() && !x.isAnswered }
+
+func (x *call) hasReply() bool { return x.replyHash != [sha256.Size]byte{} }
 
 // finish gives Caller.Call its result, unless it has one.
 func (x *call) finish(reply []byte, err error) {
@@ -70,10 +72,15 @@ type session struct {
 	unsent uint64 // the lowest number that is not in flight
 	log    []*call
 	bytes  int // of the log
+
+	answered uint64 // the highest number that has had a reply, or first-1
+	losses   uint32 // see wire.BeginReply
 }
 
-func newSession(first uint64) *session {
-	return &session{id: rand.Uint64() | 1, first: first, base: first, oldest: first, unsent: first}
+func newSession(first uint64, losses uint32) *session {
+	return &session{
+		id: rand.Uint64() | 1, first: first, base: first, oldest: first, unsent: first, answered: first - 1, losses: losses,
+	}
 }
 
 // end returns the number of the session's next new call.
@@ -89,6 +96,7 @@ func (s *session) add(x *call) {
 // markAnswered records that a call has its reply.
 func (s *session) markAnswered(number uint64) {
 	s.at(number).isAnswered = true
+	s.answered = max(s.answered, number)
 	for s.oldest < s.end() && s.at(s.oldest).isAnswered {
 		s.oldest++
 	}

@@ -25,7 +25,7 @@ Request = bytes | bytearray | memoryview | str
 
 _T = TypeVar("_T")
 _LENGTH = struct.Struct("<I")
-_EXIT_SECONDS = 5
+_EXIT_SECONDS = 40  # meshctl may take 30 of these to make the last calls safe.
 _SLOW_SECONDS = 1
 _SECONDS_BETWEEN_REASONS = 15
 
@@ -33,9 +33,10 @@ _SECONDS_BETWEEN_REASONS = 15
 class _Pipe:
     """A running `meshctl call --pipe`, which ends at its first error."""
 
-    def __init__(self, job: str) -> None:
+    def __init__(self, job: str, accepts_loss: bool) -> None:
         self._stderr = tempfile.TemporaryFile()  # noqa: SIM115
-        self.process = meshctl.start_server(("call", "--pipe", "--", job), self._stderr)
+        flags = ("--accept-loss",) if accepts_loss else ()
+        self.process = meshctl.start_server(("call", "--pipe", *flags, "--", job), self._stderr)
         self._requests = cast(IO[bytes], self.process.stdin)
         self._replies = cast(IO[bytes], self.process.stdout)
 
@@ -60,7 +61,7 @@ class _Pipe:
         return data
 
     def hang_up(self) -> None:
-        """Lets the process end by itself if it can, because it still has signatures of replies to report."""
+        """Lets the process end by itself if it can, because it still has calls and signatures to hand over."""
         with suppress(OSError):
             self._requests.close()
         try:
@@ -78,8 +79,8 @@ class _Pipe:
 class _Connection:
     """Keeps many calls in flight on one pipe. Its thread gives each reply to the oldest call that has none."""
 
-    def __init__(self, job: str) -> None:
-        self.pipe = _Pipe(job)
+    def __init__(self, job: str, accepts_loss: bool) -> None:
+        self.pipe = _Pipe(job, accepts_loss)
         self.greeting: Future[dict[str, Any]] = Future()
         self._changed = threading.Condition()  # This lock guards the following fields.
         self._pending: deque[tuple[Future[bytes], int]] = deque()  # Each reply is paired with the size of its request.
@@ -90,6 +91,14 @@ class _Connection:
 
     def is_open(self) -> bool:
         return self._failure is None and self.pipe.process.poll() is None
+
+    def close(self) -> BaseException | None:
+        """Ends the pipe, and returns its error if it has failed to make the last calls safe."""
+        was_open = self.is_open()
+        self.pipe.hang_up()
+        if threading.current_thread() is not self.reader:
+            self.reader.join(_EXIT_SECONDS)
+        return self._failure if was_open and self.pipe.process.returncode > 0 else None
 
     def start(self, request: memoryview) -> "Future[bytes]":
         """Sends a request as soon as the calls in flight leave room for it. Only one thread may be in this method."""
@@ -149,10 +158,9 @@ class Caller:
         self._reason: str | None = None  # This is the reason for which the service was last seen waiting.
         self._turn = threading.Lock()
         self._connection: _Connection | None = None
-        self._has_warned = False
 
-    def call(self, request: Request) -> bytes:
-        connection, reply = self._start(request)
+    def call(self, request: Request, accepts_loss: bool = False) -> bytes:
+        connection, reply = self._start(request, accepts_loss)
         try:
             return self._wait(reply, "waiting for the reply")
         except BaseException:
@@ -168,26 +176,21 @@ class Caller:
         """Waits for a reply from start."""
         return self._wait(reply, "waiting for the reply")
 
-    def _start(self, request: Request) -> tuple[_Connection, "Future[bytes]"]:
+    def _start(self, request: Request, accepts_loss: bool = False) -> tuple[_Connection, "Future[bytes]"]:
         view = memoryview(request.encode() if isinstance(request, str) else request)
         if not view.c_contiguous:
             view = memoryview(view.tobytes())
         if self._connection and threading.current_thread() is self._connection.reader:
             raise Error("a callback of call_async cannot call its service, because later replies wait for it")
         with self._turn:
-            connection = self._connect()
+            connection = self._connect(accepts_loss)
             return connection, connection.start(view)
 
-    def _connect(self) -> _Connection:
+    def _connect(self, accepts_loss: bool) -> _Connection:
         if not self._connection or not self._connection.is_open():
-            self._connection = _Connection(self._job)
-            self._has_warned = False
-        connection = self._connection
-        resumed = self._wait(connection.greeting, "waiting for the service")["resumed"]
-        if resumed and not self._has_warned:
-            self._has_warned = True
-            warn(f"{self._job}: {resumed}")
-        return connection
+            self._connection = _Connection(self._job, accepts_loss)
+        self._wait(self._connection.greeting, "waiting for the service")
+        return self._connection
 
     def _wait(self, future: "Future[_T]", text: str) -> _T:
         """Returns a future's result. A terminal shows the text and the time while that takes long."""
@@ -214,10 +217,8 @@ class Caller:
 
     def close(self) -> None:
         """Ends the connection. The calls in progress raise an error."""
-        if connection := self._connection:
-            connection.pipe.hang_up()
-            if threading.current_thread() is not connection.reader:
-                connection.reader.join(_EXIT_SECONDS)
+        if self._connection and (failure := self._connection.close()):
+            warn(f"{self._job}: {failure}")
 
 
 # A durable service has one caller at a time, so all Job objects with its ID share one. The key includes the process ID,

@@ -289,7 +289,7 @@ class Job:
                 warn(notice["text"])
         return Path(directory)
 
-    def call(self, request: bytes | bytearray | memoryview | str) -> bytes:
+    def call(self, request: bytes | bytearray | memoryview | str, *, accept_loss: bool = False) -> bytes:
         """Sends a request to a job that has service=True, and returns the reply. Text is sent as UTF-8.
 
         The first call connects, and later ones use that connection. A request or a reply has up to 256 KiB, or 1 GiB if
@@ -297,12 +297,16 @@ class Job:
         or moves. The calls of several threads to it are in flight together, and to other services they take turns. An
         interrupted call may still take effect.
 
+        Args:
+            request: What the service gets.
+            accept_loss: Call a durable service although it has lost answered calls, or cannot be saved.
+
         Raises:
             InvalidInput: The request is too large.
-            Error: The job has ended, or a durable service cannot continue from this process's calls. The message then
-                says from which call it continues.
+            Error: The job has ended, or a durable service cannot continue from the calls that it has answered. The
+                message then says from which call it continues.
         """
-        return caller.of(self.id).call(request)
+        return caller.of(self.id).call(request, accept_loss)
 
     def call_async(self, request: bytes | bytearray | memoryview | str) -> "Future[bytes]":
         """Is like call, but returns once the request is on its way, so that many calls share a round trip.

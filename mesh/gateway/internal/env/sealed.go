@@ -44,18 +44,24 @@ func (e *Env) RemoveSealed(dir string, name record.Ref) error {
 	return os.RemoveAll(filepath.Join(e.Dir, dir, name.String()))
 }
 
+// ListSealed returns the names of a subdirectory's records.
+func (e *Env) ListSealed(dir string) (names []record.Ref) {
+	files, _ := os.ReadDir(e.Path(dir)) // The directory does not exist before the first record.
+	for _, f := range files {
+		if name, err := record.ParseRef(f.Name()); err == nil { // Other files are left over from interrupted writes.
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // LoadSealed returns the records of a subdirectory by name. It logs those that it cannot read.
 func LoadSealed[T any](e *Env, dir string) map[record.Ref]T {
 	all := map[record.Ref]T{}
-	files, _ := os.ReadDir(e.Path(dir)) // The directory does not exist before the first record.
-	for _, f := range files {
-		name, err := record.ParseRef(f.Name())
-		if err != nil {
-			continue // The file may be left over from an interrupted write.
-		}
+	for _, name := range e.ListSealed(dir) {
 		var v T
 		if err := e.ReadSealed(dir, name, &v); err != nil {
-			e.Log.Warn("cannot read a record", "file", filepath.Join(e.Dir, dir, f.Name()), "err", err)
+			e.Log.Warn("cannot read a record", "file", filepath.Join(e.Dir, dir, name.String()), "err", err)
 			continue
 		}
 		all[name] = v

@@ -141,6 +141,12 @@ func (t *claimTable) isShared(ref record.Ref) bool {
 	return jobs > 1 || t.count.Err() != nil
 }
 
+// has reports whether a job claims a blob.
+func (t *claimTable) has(job, ref record.Ref) bool {
+	_, ok := t.links.Get(claimedBlob{job, ref})
+	return ok
+}
+
 // onlyOthersClaim reports whether a blob is claimed, but not by the given job.
 func (t *claimTable) onlyOthersClaim(job, ref record.Ref) bool {
 	t.mu.Lock()

@@ -61,6 +61,7 @@ func (s *Service) Erase(j Job) (rep wire.EraseReply, _ error) {
 		return rep, err
 	}
 	s.claims.release(j.Ref())
+	s.forgetUnfetched(j.Ref())
 	s.dropSnapshots() // Their records hold the keys of the snapshots.
 	for _, ref := range own {
 		s.access.uncount(j.By(), record.Blob{Ref: ref})

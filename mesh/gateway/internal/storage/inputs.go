@@ -91,10 +91,10 @@ func (s *Service) StoreInputs(q wire.JobRequest, body record.Body) error {
 	until := RetainUntil(q.Job.Value)
 	_, err := s.blobs.PutAll(until, q.Body)
 	if errors.Is(err, blob.ErrFull) {
-		return &wire.Error{
+		return s.nameUnfetched(q.Job.By(), &wire.Error{
 			Code: wire.Funds, Text: "submit: the gateway's disk is full, or its blob store is at its limit",
-			Next: "run the command again once the gateway has free space",
-		}
+			Next: "run the command again once the gateway has free space, which meshctl job erase makes",
+		})
 	}
 	if err != nil {
 		return fmt.Errorf("store the job body: %w", err)

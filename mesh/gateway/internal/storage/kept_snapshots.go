@@ -31,6 +31,7 @@ func (s *Service) keepSnapshotsUntil(j Job, until record.Millis, snapshots map[u
 	if len(snapshots) == 0 {
 		return
 	}
+	s.noteRetained(j.Ref(), until)
 	k := keptRecord{j.By(), until, j.Value.Shards}
 	var errs []error
 	for _, snap := range snapshots {
@@ -67,7 +68,7 @@ func (s *Service) readKept(job record.Ref) (k keptRecord, ok bool) {
 
 func (s *Service) keepsSnapshots(job record.Ref) bool {
 	_, ok := s.readKept(job)
-	return ok
+	return ok || s.unfetched.hasState(job)
 }
 
 // loadKeptSnapshots restores the claims and charges of kept snapshots, which the ledger does not mention.

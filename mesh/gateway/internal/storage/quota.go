@@ -181,7 +181,8 @@ func (s *Service) fundedQuota(quota int64, key record.NodeID, adding ...record.B
 
 // checkFundedQuota returns an error if a job's blobs would take its tenant over the quota, or over the part of it that
 // the tenant's credits back.
-func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) error {
+func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) (err error) {
+	defer func() { err = s.nameUnfetched(tenant, err) }()
 	quota := s.quota()
 	limit, err := s.fundedQuota(quota, tenant, blobs...)
 	if err != nil {
@@ -221,8 +222,8 @@ func (s *Service) CheckOutputs(tenant record.NodeID, terms record.Job, blobs []r
 	} else {
 		next += "ask the gateway's operator to raise node run --quota"
 	}
-	return &wire.Error{Code: wire.Funds, Next: next, Text: fmt.Sprintf(
-		"submit: this account would store up to %s of outputs for each task, but its quota has room for %s", asked, left)}
+	return s.nameUnfetched(tenant, &wire.Error{Code: wire.Funds, Next: next, Text: fmt.Sprintf(
+		"submit: this account would store up to %s of outputs for each task, but its quota has room for %s", asked, left)})
 }
 
 // outputOverhead is the extra upload allowance per lease for the log and the manifest, on top of the job's output

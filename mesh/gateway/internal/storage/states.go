@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,7 +16,8 @@ import (
 
 // A durable service ends a lease with a snapshot several times a minute, so nothing of these leases is pinned. Each of
 // the job's gateways holds the latest snapshot, and a pending check holds what it needs. All else is deleted at once.
-// The ledger names the manifest of the latest snapshot, so a restart needs no file.
+// The ledger names the manifest of the latest snapshot. The blob store keeps that snapshot under the job's name too,
+// because nothing else protects it while the gateway is off or starting.
 
 // A stateTable holds the latest snapshots of the open durable services.
 type stateTable struct {
@@ -28,6 +30,8 @@ type keptState struct {
 	manifest record.Ref // zero until the first snapshot is here
 	snapshot record.Snapshot
 	release  func()
+	// retainedUntil is set if the snapshot stays after the service's end.
+	retainedUntil record.Millis
 
 	wanted   record.Ref    // the manifest of the latest snapshot
 	provider record.NodeID // which has saved that
@@ -38,20 +42,50 @@ type holdingStore interface {
 	Hold(...record.Ref) (release func())
 	Discard(...record.Ref)
 	Retire(...record.Ref)
+	Keep(name string, refs ...record.Ref) error
+	KeptNames() []string
 }
 
 // noHolds is the holdingStore of a store that deletes nothing.
 type noHolds struct{}
 
-func (noHolds) Hold(...record.Ref) func() { return func() {} }
-func (noHolds) Discard(...record.Ref)     {}
-func (noHolds) Retire(...record.Ref)      {}
+func (noHolds) Hold(...record.Ref) func()        { return func() {} }
+func (noHolds) Discard(...record.Ref)            {}
+func (noHolds) Retire(...record.Ref)             {}
+func (noHolds) Keep(string, ...record.Ref) error { return nil }
+func (noHolds) KeptNames() []string              { return nil }
 
 func (s *Service) holder() holdingStore {
 	if store, ok := s.blobs.(holdingStore); ok {
 		return store
 	}
 	return noHolds{}
+}
+
+// The blob store keeps a job's blobs under these prefixes, each followed by the job's hash.
+const (
+	settledState  = "state-"
+	receivedState = "received-" // A crash may follow its settlement at once.
+	onlyCopies    = "outputs-"
+)
+
+// keep replaces one of a job's kept sets. It only logs a failure, because a hold or a pin protects the blobs for now.
+func (s *Service) keep(prefix string, job record.Ref, refs ...record.Ref) {
+	if err := s.holder().Keep(prefix+job.String(), refs...); err != nil {
+		s.env.Log.Warn("cannot protect a job's data across a restart", "job", job.JobID(), "err", err)
+	}
+}
+
+// dropEndedStates gives up the snapshots of the services that have ended while this gateway was off.
+func (s *Service) dropEndedStates() {
+	for _, name := range s.holder().KeptNames() {
+		for _, prefix := range []string{settledState, receivedState} {
+			rest, isState := strings.CutPrefix(name, prefix)
+			if job, err := record.ParseRef(rest); isState && err == nil && !s.jobs.IsOpen(job) {
+				s.keep(prefix, job)
+			}
+		}
+	}
 }
 
 // savedBlobs lists what a lease that has ended at a snapshot has uploaded, apart from its manifest.
@@ -101,6 +135,7 @@ func (s *Service) StoreState(
 		return m, err
 	}
 	s.access.uncount(provider, append(blobs, record.Blob{Ref: r.Outputs})...)
+	s.keep(receivedState, j.Ref(), append(refsOf(m.State.Blobs()), r.Outputs)...)
 	return m, nil
 }
 
@@ -136,11 +171,12 @@ func (s *Service) KeepState(j Job, manifest record.Ref, provider record.NodeID) 
 func (s *Service) replaceStateLocked(j Job, k *keptState, manifest record.Ref, m record.Manifest) {
 	blobs, store := m.State.Blobs(), s.holder()
 	release := store.Hold(append(refsOf(blobs), manifest)...)
+	s.keep(settledState, j.Ref(), append(refsOf(blobs), manifest)...)
 	all := append(refsOf(savedBlobs(m)), manifest)
 	s.claims.add(j.Ref(), RetainUntil(j.Value), all...)
 	store.Discard(all...)
 
-	until := OutputsUntil(j.Value, s.env.Now())
+	until := RetainUntil(j.Value) // The service may sleep until it expires.
 	s.access.uncount(j.By(), k.snapshot.Blobs()...)
 	s.access.count(j.By(), until, blobs...)
 	s.grantToGateways(j, until, append(blobs, record.Blob{Ref: manifest})...)
@@ -199,13 +235,31 @@ func (s *Service) ReadState(manifest record.Ref) (record.Snapshot, error) {
 	return *m.State, nil
 }
 
-// ReleaseState deletes the snapshot of a service that has ended, unless KeepSnapshots has pinned it.
-func (s *Service) ReleaseState(job record.Ref) {
+// ReleaseState deletes the snapshot of a service that has ended and takes it off the tenant's quota, unless
+// KeepSnapshots has pinned it.
+func (s *Service) ReleaseState(j Job) {
+	s.states.mu.Lock()
+	defer s.states.mu.Unlock()
+	s.keep(settledState, j.Ref())
+	s.keep(receivedState, j.Ref())
+	k := s.states.byJob[j.Ref()]
+	if k == nil {
+		return
+	}
+	s.access.uncount(j.By(), k.snapshot.Blobs()...)
+	if k.retainedUntil != 0 {
+		s.access.count(j.By(), k.retainedUntil, k.snapshot.Blob)
+	}
+	k.release()
+	delete(s.states.byJob, j.Ref())
+}
+
+// noteRetained tells ReleaseState that a service's snapshot stays until the given time.
+func (s *Service) noteRetained(job record.Ref, until record.Millis) {
 	s.states.mu.Lock()
 	defer s.states.mu.Unlock()
 	if k := s.states.byJob[job]; k != nil {
-		k.release()
-		delete(s.states.byJob, job)
+		k.retainedUntil = until
 	}
 }
 

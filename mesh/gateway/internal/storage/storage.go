@@ -86,6 +86,7 @@ type Service struct {
 	published publicationTable
 	hubUse    hubTable
 	erasures  erasureTable
+	unfetched unfetchedTable
 }
 
 // New returns a service with the uploads, tombstones and publications of an earlier run.
@@ -153,11 +154,13 @@ func (s *Service) Run(ctx context.Context) {
 
 // Expire removes the permissions, quota charges and files whose time is over.
 func (s *Service) Expire(now record.Millis) {
+	s.RenewUnfetched(now)
 	s.access.expire(now)
 	s.claims.expire(now)
 	s.uploads.expire(now)
 	s.loadTombstones()
 	s.dropSnapshots()
+	s.dropEndedStates()
 }
 
 // unsealBlob unseals a locally stored blob of at most limit bytes.

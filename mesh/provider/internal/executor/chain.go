@@ -178,6 +178,13 @@ func (c *chain) isBusy() bool {
 	return c.isSent != nil
 }
 
+// isAwaited reports whether a caller waits for a snapshot that has yet to reach the ledger.
+func (c *chain) isAwaited() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.run.l.WantsSnapshotAfter(c.origin.Calls)
+}
+
 // hasSaved reports whether the run has taken a snapshot.
 func (c *chain) hasSaved() bool {
 	c.mu.Lock()
@@ -188,11 +195,11 @@ func (c *chain) hasSaved() bool {
 // tick is called every second. It pauses new calls while too many events or requests await a snapshot, and ends the run
 // of a service that is idle.
 func (c *chain) tick() {
-	l, lacksSnapshot := c.run.l, c.run.LacksSnapshot()
+	l := c.run.l
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Calls are paused only if a snapshot is coming, because nothing else would ever resume them.
-	expectsSnapshot := c.isSent != nil || lacksSnapshot
+	expectsSnapshot := c.isSent != nil
 	isAhead := len(c.events) > maxPendingEvents || l.Messages.TakenBytes() > maxPendingRequests
 	l.HoldBack(isAhead && expectsSnapshot)
 

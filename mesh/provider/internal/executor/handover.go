@@ -24,6 +24,8 @@ import (
 // handOverPause is the time between a failed handover and the next try.
 const handOverPause = time.Second
 
+var errGatewayIsFull = errors.New("the gateway has no room for its snapshot")
+
 // handOverAll hands a durable service's snapshots to the gateway as they appear, skipping any that a newer one has
 // replaced. Each ends the current lease, and the run goes on under a renewed one. It returns when a lease is not
 // renewed or c.ctx is cancelled.
@@ -50,14 +52,21 @@ func (c *chain) handOverAll() {
 }
 
 // handOver uploads a snapshot to the gateway, ends the current lease there with a receipt, and reports whether the
-// lease has been renewed. It retries a failed upload until c.ctx is cancelled.
+// lease has been renewed. It retries a failed upload until c.ctx is cancelled, but gives the service up if this node's
+// own disk is the cause.
 func (c *chain) handOver(s *savedState) bool {
 	ex, l := c.run.ex, c.run.l
 	for hasWarned := false; ; hasWarned = true {
 		end, err := c.uploadAndSign(s)
-		if err == nil {
+		switch {
+		case err == nil:
+			l.SetUnsaved("")
 			l.EndAtSnapshot(end, s.used)
 			return l.AwaitRenewal(c.ctx) == nil
+		case errors.Is(err, errGatewayIsFull):
+			l.SetUnsaved(err.Error())
+		case errors.Is(err, blob.ErrFull):
+			l.Cancel(lease.ErrNoRoom)
 		}
 		if !hasWarned && c.ctx.Err() == nil {
 			ex.env.Log.Warn("cannot upload snapshot; will retry", "job", l.Job.Ref().JobID(), "err", err)
@@ -117,6 +126,9 @@ func (c *chain) uploadAndSign(s *savedState) (end wire.LeaseEvent, _ error) {
 		err = l.WithGateway(c.ctx, func(ctx context.Context, gateway record.NodeID) error {
 			return ex.Push(ctx, refs, gateway)
 		})
+		if lease.IsOutOfSpace(err) {
+			err = fmt.Errorf("%w: %w", errGatewayIsFull, err)
+		}
 	}
 	if err == nil {
 		end, err = c.signRenewal(s, m, manifest)

@@ -12,6 +12,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/provider/internal/draws"
+	"idlemesh/mesh/provider/internal/lease"
 	"idlemesh/mesh/provider/internal/owed"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
@@ -92,12 +93,16 @@ func (r *run) save(e sandbox.Event) {
 	defer r.mu.Unlock()
 	if e.Text != "" {
 		r.unsaved = e.Text
+		r.l.SetUnsaved(e.Text)
 		return
 	}
 	if r.noRoom != nil {
 		r.unsaved = "the node has no room for its snapshot"
 		r.ex.env.Log.Warn("a snapshot is discarded; free some disk space",
 			"job", r.l.Signed.Value.Job.JobID(), "err", r.noRoom)
+		if r.chain != nil {
+			r.l.Cancel(lease.ErrNoRoom)
+		}
 		return
 	}
 	r.unsaved = ""
@@ -148,11 +153,7 @@ func (r *run) Uploading() bool {
 }
 
 // LacksSnapshot implements sandbox.SnapshotKeeper.
-func (r *run) LacksSnapshot() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.noRoom != nil
-}
+func (r *run) LacksSnapshot() bool { return r.chain != nil && r.chain.isAwaited() }
 
 // startResending uploads the latest snapshot to each standby that takes over the lease, until the run ends.
 func (r *run) startResending() {

@@ -16,6 +16,8 @@ var (
 	ErrReserved     = errors.New("a reservation is starting or ending")
 	// ErrAsleep ends the run of a durable service that has had no call for wire.SleepAfter.
 	ErrAsleep = errors.New("the service is idle")
+	// ErrNoRoom ends the run of a durable service whose data this node cannot store, so that another node takes over.
+	ErrNoRoom = errors.New("the node's disk has no room for the service's data")
 	// ErrPreempted ends a run that did not exit within its notice period.
 	ErrPreempted = errors.New("the task was preempted by another task")
 	// ErrNotLogged ends a run whose lease is missing from the ledger.
@@ -36,7 +38,8 @@ func Lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 // CancelReason returns the error to report to the gateway for a run whose context was cancelled.
 func CancelReason(ctx context.Context) error {
 	if err := context.Cause(ctx); errors.Is(err, ErrReclaimed) || errors.Is(err, ErrNotLogged) ||
-		errors.Is(err, ErrUnpaidWork) || err == ErrCut || err == ErrPreempted || err == ErrReserved || err == ErrAsleep {
+		errors.Is(err, ErrUnpaidWork) || err == ErrCut || err == ErrPreempted || err == ErrReserved || err == ErrAsleep ||
+		err == ErrNoRoom {
 		return err
 	}
 	return ErrShuttingDown

@@ -75,6 +75,7 @@ type Lease struct {
 	result     result
 	last       lastStep
 	chain      chain
+	saving     saving
 }
 
 // New returns a running lease of the provider with the given key.

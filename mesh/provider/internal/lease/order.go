@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/delivery"
@@ -18,6 +19,8 @@ type callOrder struct {
 	advanced chan struct{}           // closed and replaced when next changes
 	recent   map[uint64]*orderedCall // the last wire.MaxInFlight calls
 	sessions []session               // those since the last snapshot, in order; never empty after StartOrder
+
+	answered atomic.Uint64 // the number of the last call that this run has answered
 
 	isHeldBack bool // new calls wait until the node has handed over a snapshot
 	isClosed   bool // the service is going to sleep
@@ -95,13 +98,9 @@ func (l *Lease) CloseOrder(calls uint64) bool {
 	return o.isClosed
 }
 
-// HasCallsAfter reports whether the task has been given more than a number of calls.
-func (l *Lease) HasCallsAfter(calls uint64) bool {
-	o := &l.order
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.next > calls+1
-}
+// HasCallsAfter reports whether the task has answered a call after the one with the given number. A call that is only
+// queued has had no effect, and its caller sends it again.
+func (l *Lease) HasCallsAfter(calls uint64) bool { return l.order.answered.Load() > calls }
 
 func (o *callOrder) advanceLocked(next uint64) {
 	o.next = next
@@ -250,6 +249,7 @@ func (l *Lease) handOverLocked(q wire.OrderedCall) *orderedCall {
 			chain(reply)
 		}
 		call.reply = reply
+		o.answered.Store(q.Number)
 		close(call.answered)
 	}
 	l.requests <- request // The channel has room for all unanswered calls.

@@ -26,6 +26,7 @@ func (s *Server) Register(m *wire.Mux) {
 	wire.Handle(m, wire.LeaseProfile, s.leaseProfile)
 	wire.Handle(m, wire.Serve, s.serve)
 	wire.Handle(m, wire.ServeInOrder, s.serveInOrder)
+	wire.Handle(m, wire.SaveCalls, s.saveCalls)
 	wire.HandleUpgrade(m, wire.TransferMessage, s.transferMessage)
 	wire.Handle(m, wire.Pay, s.handleVouchers)
 }

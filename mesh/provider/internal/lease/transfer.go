@@ -68,6 +68,10 @@ func (s *Server) transferMessage(
 		stream, err = accept(wire.TransferReply{})
 		return stream, err
 	})
+	if wire.Is(err, wire.Funds) && s.env.Blobs.Space(0) != nil { // The disk is at fault, and not the request's size.
+		l.Cancel(ErrNoRoom)
+		err = errGone()
+	}
 	if stream != nil {
 		return wire.EndUpload(stream, err)
 	}

@@ -106,7 +106,17 @@ func (t *Table) Keep(l Lease) (err error) {
 	if !changed || t.dir == "" {
 		return err
 	}
-	return errors.Join(err, t.write(l))
+	return errors.Join(err, t.write(l), t.keepRequests(l.Ref, l.Requests))
+}
+
+// keepRequests protects a lease's large requests while the node is off, because nothing could reproduce them.
+func (t *Table) keepRequests(lease record.Ref, requests []record.Ref) error {
+	if store, ok := t.blobs.(interface {
+		Keep(string, ...record.Ref) error
+	}); ok {
+		return store.Keep("requests-"+lease.String(), requests...)
+	}
+	return nil
 }
 
 // merge adds what l lists to the lease's entry, and holds the blobs that are new. It returns the merged lease, and
@@ -175,7 +185,7 @@ func (t *Table) write(l Lease) error {
 func (t *Table) Drop(lease record.Ref) {
 	t.writing.Lock()
 	defer t.writing.Unlock()
-	if t.dir != "" {
+	if t.dir != "" && t.keepRequests(lease, nil) == nil {
 		_ = os.Remove(filepath.Join(t.dir, lease.String())) // A file that stays is dropped again after a restart.
 	}
 	t.mu.Lock()
