@@ -126,6 +126,7 @@ func (p *Pool) serve(ctx context.Context, w *worker, first frame.Type, s Spec, h
 		began:  time.Now(), grace: p.cfg.Grace}
 	r.out.events, r.out.opening = s.traceLimits()
 	r.out.maxSnapshot, r.out.isDurable = s.SnapshotLimit(), s.Durable
+	r.out.logIsOutput = s.WholeLogs
 	r.skipsWaits = r.replay || s.Trace != nil && s.Trace.Recompute != nil
 	if s.SaveLast { // The last step may take twice as long as all before it.
 		r.timeLimit = r.began.Add(s.Timeout())
@@ -349,7 +350,7 @@ func (r *runSession) finish(f frame.Frame) (Result, error) {
 	var res Result
 	err := f.Into(&res)
 	if err == nil {
-		err = checkResult(res, r.replay)
+		err = checkResult(res, r.replay, r.out.logIsOutput)
 	}
 	if err == nil {
 		err = r.out.complete(res.End)
@@ -375,8 +376,12 @@ func (r *runSession) finish(f frame.Frame) (Result, error) {
 	return res, nil
 }
 
-func checkResult(r Result, replay bool) error {
-	if r.End < Exited || r.End > Diverged || r.End == Diverged && !replay || len(r.Metrics) > 64 {
+func checkResult(r Result, replay, wholeLogs bool) error {
+	metrics := 64
+	if wholeLogs {
+		metrics = MaxMetrics
+	}
+	if r.End < Exited || r.End > Diverged || r.End == Diverged && !replay || len(r.Metrics) > metrics {
 		return fmt.Errorf("%w: invalid result with end code %d and %d metrics", errProtocol, r.End, len(r.Metrics))
 	}
 	if r.Profile != nil && !r.Profile.WithinLimits() {
@@ -386,7 +391,7 @@ func checkResult(r Result, replay bool) error {
 		return fmt.Errorf("%w: %d answers to a probe", errProtocol, len(r.Answer.Digests))
 	}
 	for _, m := range r.Metrics {
-		if len(m.Name) > 256 || math.IsNaN(m.Value) || math.IsInf(m.Value, 0) {
+		if len(m.Name) > MaxMetricName || math.IsNaN(m.Value) || math.IsInf(m.Value, 0) {
 			return fmt.Errorf("%w: invalid metric", errProtocol)
 		}
 	}

@@ -18,6 +18,7 @@ type outputs struct {
 	traced          Event // the last Traced event
 	h               Host
 	left            uint64 // remaining output quota in bytes
+	logIsOutput     bool   // see Spec.WholeLogs
 	transcript      uint64 // remaining transcript quota in bytes
 	events, opening uint64 // remaining quotas of a traced run in bytes
 	snapshots       bool   // the run may write snapshots
@@ -210,7 +211,12 @@ func (o *outputs) event(e Event) error {
 func (o *outputs) logLine(e Event) error {
 	line := e.Level.String() + " " + e.Text + "\n"
 	o.lines, o.logged = o.lines+1, o.logged+len(line)
-	if o.lines > maxLines || o.logged > maxLog || strings.Contains(e.Text, "\n") {
+	isOver := o.lines > maxLines || o.logged > maxLog
+	if o.logIsOutput {
+		isOver = uint64(len(line)) > o.left
+		o.left -= min(o.left, uint64(len(line)))
+	}
+	if isOver || strings.Contains(e.Text, "\n") {
 		return fmt.Errorf("%w: log exceeds its limits", errProtocol)
 	}
 	out, err := o.writer("log")

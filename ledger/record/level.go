@@ -83,10 +83,11 @@ const (
 	FeatureOwnKernels                          // has version 8 of the kernel table, and no compiler that failed a test
 	FeatureOpenKernels                         // runs own kernels for all tenants; the market asks for it, and no job
 	FeatureLargeOutputs                        // keeps the files that exceed a worker's memory on its disk
+	FeatureWholeLogs                           // counts a module's log as output, and drops none of its lines or metrics
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
 	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts |
 	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence | FeatureDigests | FeatureDurable |
-	FeatureLargeOutputs
+	FeatureLargeOutputs | FeatureWholeLogs

@@ -57,6 +57,9 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 	} else if has {
 		r.Needs.Features |= record.FeatureDeviceRequests
 	}
+	if c.mayKeepWholeLogs(ctx, *r) {
+		r.Needs.Features |= record.FeatureWholeLogs
+	}
 	version, err := c.KernelVersion(ctx, r.Module)
 	if err != nil {
 		return err

@@ -248,6 +248,7 @@ func everyRPC(
 		rpcCallOf(wire.SaveCalls, wire.SaveRequest{}),
 		rpcCallOf(wire.RelayMessage, wire.MessageTransfer{Job: ref}),
 		rpcCallOf(wire.TransferMessage, wire.MessageTransfer{}),
+		rpcCallOf(wire.SharedFeatures, wire.Ack{}),
 		rpcCallOf(wire.Share, wire.ShareRequest{}),
 		rpcCallOf(wire.Solicit, wire.Solicitation{Job: job}),
 		rpcCallOf(wire.Start, wire.StartRequest{Lease: lease}),

@@ -22,6 +22,7 @@ var (
 
 	// Gateway RPCs for version gates.
 	AdvertiseFeatures = RPC[FeatureAdvert, AdvertReply]{"advertise/2", Anyone}
+	SharedFeatures    = RPC[Ack, record.Features]{"shared-features", Anyone} // of the gateway and all its providers
 	Releases          = RPC[ReleasesRequest, NodeRelease]{"releases", Anyone}
 
 	// RPCs between gateways. GossipStream takes over its stream.

@@ -145,8 +145,8 @@ func (s *stream) abandon() {
 
 const (
 	logLine          = 4 << 10 // bytes per line
-	logLines         = 10_000  // lines per run
-	logBytes         = 1 << 20 // bytes per run
+	logLines         = 10_000  // lines per run, without sandbox.Spec.WholeLogs
+	logBytes         = 1 << 20 // bytes per run, likewise
 	logBurst         = 1000    // lines allowed before rate limiting starts
 	logInterval      = time.Millisecond
 	progressInterval = 20 * time.Millisecond
@@ -155,7 +155,7 @@ const (
 )
 
 // A logger forwards log lines and limits their length, number and rate. The rate limit delays the guest instead of
-// dropping lines, so the log is the same in every run.
+// dropping lines, so the log is the same in every run. It ends after logLines, so that it cannot use up a time limit.
 type logger struct {
 	r     *run
 	lines int
@@ -164,17 +164,31 @@ type logger struct {
 }
 
 func (l *logger) log(level sandbox.Level, text string) {
-	if l.full {
+	if l.full || !l.count(level, text) {
 		return
 	}
-	l.lines, l.bytes = l.lines+1, l.bytes+len(text)
-	if l.lines > logLines || l.bytes > logBytes {
+	if !l.r.spec.WholeLogs && (l.lines > logLines || l.bytes > logBytes) {
 		l.full, level, text = true, sandbox.Warn, "the log is full: further lines are dropped"
 	}
-	if early := time.Duration(l.lines-logBurst)*logInterval - time.Since(l.r.times.began); early > 0 {
+	if early := time.Duration(min(l.lines, logLines)-logBurst)*logInterval - time.Since(l.r.times.began); early > 0 {
 		l.r.pause(early)
 	}
 	l.emit(level, text)
+}
+
+// count adds a line to the log's totals. It stops the run and reports false if the line exceeds the output limit.
+func (l *logger) count(level sandbox.Level, text string) bool {
+	l.lines, l.bytes = l.lines+1, l.bytes+len(text)
+	if !l.r.spec.WholeLogs {
+		return true
+	}
+	out, size := l.r.sys.out, uint64(len(level.String())+len(" ")+len(text)+len("\n"))
+	if size > out.left {
+		l.r.stop(sandbox.OverLimit, fmt.Sprintf("the log has reached the output limit of %d bytes", l.r.spec.Limits.Output))
+		return false
+	}
+	out.left -= size
+	return true
 }
 
 func (l *logger) emit(level sandbox.Level, text string) {

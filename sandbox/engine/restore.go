@@ -186,8 +186,9 @@ func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 		return fmt.Errorf("%w of a recorded run: it holds no transcript state", snapshot.ErrFormat)
 	}
 	for _, l := range s.Log {
-		r.events.log.lines, r.events.log.bytes = r.events.log.lines+1, r.events.log.bytes+len(l.Text)
-		r.events.log.emit(sandbox.Level(l.Level), l.Text)
+		if r.events.log.count(sandbox.Level(l.Level), l.Text) {
+			r.events.log.emit(sandbox.Level(l.Level), l.Text)
+		}
 	}
 	r.events.log.full = s.Full
 	return nil

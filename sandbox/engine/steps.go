@@ -175,7 +175,11 @@ func (s *saver) retain(name string, p []byte) {
 }
 
 func (s *saver) line(level sandbox.Level, text string) {
-	if s != nil && s.why == "" {
+	switch {
+	case s == nil || s.why != "":
+	case len(s.log) == snapshot.MaxLines:
+		s.disable(fmt.Sprintf("the run has logged more than %d lines", snapshot.MaxLines))
+	default:
 		s.log = append(s.log, snapshot.Line{Level: uint8(level), Text: text})
 	}
 }

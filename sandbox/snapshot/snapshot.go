@@ -24,6 +24,9 @@ import (
 
 const magic = "idlemesh snapshot 1\n"
 
+// MaxLines is the number of log lines that a snapshot can hold. No other list in its State may be longer.
+const MaxLines = 1 << 18
+
 // Max is the default limit on the size of a snapshot in bytes, and maxState bounds the size of its encoded State.
 const (
 	Max      = 1 << 30
@@ -293,7 +296,7 @@ func NewReader(r io.Reader) (*Reader, State, error) {
 var strict = func() cbor.DecMode {
 	m, err := cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, ExtraReturnErrors: cbor.ExtraDecErrorUnknownField,
 		IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8,
-		MaxArrayElements: 1 << 18}.DecMode()
+		MaxArrayElements: MaxLines}.DecMode()
 	if err != nil {
 		panic(err)
 	}

@@ -10,3 +10,8 @@ func UsesDevice(module []byte) bool { return bytes.Contains(module, []byte("mesh
 
 // VerifiesParts reports whether a module may examine parts of its own results; see guest.Checking.
 func VerifiesParts(module []byte) bool { return bytes.Contains(module, []byte("MESH_CHECK_SEED")) }
+
+// Logs reports whether a module may import the function log or metric. Each name follows its length.
+func Logs(module []byte) bool {
+	return bytes.Contains(module, []byte("mesh_job_v1\x03log")) || bytes.Contains(module, []byte("mesh_job_v1\x06metric"))
+}

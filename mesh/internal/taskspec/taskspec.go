@@ -38,6 +38,7 @@ func (f *Files) Spec(t Task, p record.Params) (sandbox.Spec, error) {
 		// A recorded run has no device requests, so neither may its recomputation.
 		DeviceRequests: t.Job.Value.Needs.Features&record.FeatureDeviceRequests != 0 && !t.Body.Record,
 		Durable:        t.Job.Value.IsDurable(),
+		WholeLogs:      t.Job.Value.Needs.Features&record.FeatureWholeLogs != 0 && !t.Body.Record,
 	}
 	if s.Durable && t.Body.Record {
 		return s, fmt.Errorf("%w: a durable service cannot be recorded", ErrBody)

@@ -124,10 +124,10 @@ export const TYPE_MXFP4: u8 = 29;
 // Reports the job's progress, in units of its choice, with a status text that is truncated to 1024 bytes; total 0 means unknown. At most about 50 reports per second are forwarded, and the last one always is. Since 1.
 @external("mesh_job_v1", "progress")
 export declare function mesh_job_v1_progress(done: u64, total: u64, ptr: usize, len: u32): void;
-// Writes one log line; level is 0 debug, 1 info, 2 warn or 3 error, and higher values count as 3. The limits are 4096 bytes per line, and 10000 lines and 1 MiB per run. Since 1.
+// Writes one log line; level is 0 debug, 1 info, 2 warn or 3 error, and higher values count as 3. The log counts as output, and a line is split after 4096 bytes. Since 1.
 @external("mesh_job_v1", "log")
 export declare function mesh_job_v1_log(level: u32, ptr: usize, len: u32): void;
-// Reports a metric; the result holds the last value of each name. A run may use 64 names of at most 64 bytes. Further names, empty names and non-finite values are dropped. Since 1.
+// Reports a metric; the result holds the last value of each name. A run fails beyond 4096 names, or with one of over 256 bytes. Empty names and non-finite values are dropped. Since 1.
 @external("mesh_job_v1", "metric")
 export declare function mesh_job_v1_metric(name_ptr: usize, name_len: u32, value: f64): void;
 // Stores len bytes, at most 64 MiB, off the node. If the node is lost, the module restarts elsewhere and reads the bytes with restore. The newest checkpoint wins; calls within a second of a stored checkpoint are ignored. A module that exports step is snapshotted automatically and does not need this call. Since 2.

@@ -128,6 +128,7 @@ func (f *Service) UseEndpoint(e *mesh.Endpoint) {
 // Register registers the RPCs of adverts, quotes, auction records and vacancies.
 func (f *Service) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Advertise, f.advertise)
+	wire.Handle(m, wire.SharedFeatures, f.sharedFeatures)
 	wire.Handle(m, wire.AdvertiseFeatures, f.advertiseFeatures)
 	wire.Handle(m, wire.AdvertiseDevices, f.advertiseFeatures)
 	wire.HandleStream(m, wire.Adverts, f.feeds.serveAdverts)

@@ -170,3 +170,14 @@ func (f *Service) Providers() []record.NodeID {
 	defer f.mu.Unlock()
 	return slices.Collect(maps.Keys(f.offers))
 }
+
+// sharedFeatures handles the SharedFeatures RPC.
+func (f *Service) sharedFeatures(context.Context, wire.Caller, wire.Ack) (record.Features, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	shared := record.AllFeatures
+	for _, o := range f.offers {
+		shared &= o.features
+	}
+	return shared, nil
+}
