@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -74,8 +73,7 @@ func TestInputsThatChange(t *testing.T) {
 	change := func() { // change the content but keep the inode, size and mtime, as cp -p does
 		want[len(want)-1]++
 		must(t, errors.Join(os.WriteFile(path, want, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1e9, 1))))
-		// Let the ctime age, because the client does not cache the hash of a file that has only just changed.
-		time.Sleep(30 * time.Millisecond)
+		time.Sleep(30 * time.Millisecond) // The next change must get another ctime, which shows it during a read.
 	}
 	for _, in := range []client.Input{fileInput(path), {Name: "dir", Dir: os.DirFS(dir)}} {
 		for _, when := range []string{"before", "never", "before", "read"} {
@@ -90,7 +88,7 @@ func TestInputsThatChange(t *testing.T) {
 						during()
 					}
 				}})
-			if !bytes.Equal(got, want) || read != (when != "never" || runtime.GOOS == "windows") {
+			if !bytes.Equal(got, want) || !read {
 				t.Errorf("%s, changed %s: content matches: %v, file was read: %v",
 					in.Name, when, bytes.Equal(got, want), read)
 			}

@@ -39,8 +39,8 @@ func TestFlagsThatACheckpointOverridesAreNamed(t *testing.T) {
 	inputs["checkpoint"] = first.Outputs["out/checkpoint.gguf"]
 
 	log := trial.Run(t, "exe", inputs, "-steps", "2", "-width", "32", "-rate", "0.007").Outputs["log"]
-	const want = "-width 32 is ignored, because the checkpoint has 16"
-	if !strings.Contains(log, want) || strings.Count(log, "ignored") != 1 {
+	const want = "-width 32 has no effect, because the checkpoint has 16"
+	if !strings.Contains(log, want) || strings.Count(log, "no effect") != 1 {
 		t.Errorf("want only the warning %q, got\n%s", want, log)
 	}
 }
