@@ -2,7 +2,9 @@ package dashboard
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -27,6 +29,7 @@ type draft struct {
 	saved, changed policy.Policy
 	file           []byte
 	path           string
+	version        string // identifies the file and its saved content
 }
 
 // policyFile returns the file that the calendar edits. It can change, because the node may start after the dashboard.
@@ -51,7 +54,7 @@ func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	if err != nil {
 		return v, term.Usage("fix the file in an editor", "%s: %v", v.path, err)
 	}
-	v.changed = v.saved
+	v.changed, v.version = v.saved, fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q%s", v.path, v.file)))
 	if !form.Has("floor") {
 		return v, nil
 	}
@@ -77,6 +80,8 @@ type calendarView struct {
 	policy.Policy
 	Config Config
 	Hours  []hourView
+	// Version identifies the file on which the form's values are based.
+	Version string
 	// Saved is set after the form was saved, and Overridden if the node's --floor differs from the file's.
 	Saved, Overridden bool
 }
@@ -89,10 +94,12 @@ type hourView struct {
 
 func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	p, err := d.readDraft(r.Form)
-	if err != nil { // ignore the error here, because the page's estimate section displays it
+	version := cmp.Or(r.FormValue("version"), p.version) // An estimate without scripts shows the earlier form again.
+	if err != nil {                                      // ignore the error here, because the page's estimate section displays it
 		p, err = d.readDraft(nil)
+		version = p.version
 	}
-	v := calendarView{Policy: p.changed, Config: d.cfg, Saved: r.FormValue("saved") != ""}
+	v := calendarView{Policy: p.changed, Config: d.cfg, Version: version, Saved: r.FormValue("saved") != ""}
 	v.Config.Policy = p.path
 	if _, base, err := localnode.OwnMesh(d.user.Home); err == nil {
 		h, _ := localnode.FindHolder(base)
@@ -151,9 +158,15 @@ func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {
 	if r.ParseForm() != nil || !r.PostForm.Has("floor") {
 		return term.Usage("", "invalid calendar form; reload the page and try again")
 	}
+	d.saving.Lock()
+	defer d.saving.Unlock()
 	p, err := d.readDraft(r.PostForm)
 	if err != nil {
 		return err
+	}
+	if r.PostForm.Get("version") != p.version {
+		return term.Usage("reload the provider page, and make your change again",
+			"%s has changed since this page was shown, so nothing was saved", p.path)
 	}
 	// If the policy is a symbolic link, its target is replaced and the link is kept.
 	target, _ := filepath.EvalSymlinks(p.path)

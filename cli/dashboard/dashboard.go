@@ -66,12 +66,14 @@ type Dashboard struct {
 	cfg       Config
 	user      localnode.User
 	templates *template.Template
+	root      string // the path below which a browser sees the pages
 	conn      atomic.Pointer[connection]
 	work      chan func(context.Context) // background work that outlives the request that started it
 	submitted sync.Map                   // job submissions by form nonce
 	state     atomic.Value               // device state as last displayed
 	addition  atomic.Pointer[addition]   // the model that is being added, or whose addition has failed
 	inTeam    atomic.Bool                // the home's mesh is a team
+	saving    sync.Mutex                 // held from comparing the policy file until it is written
 
 	income memo[incomeView]
 	idle   memo[explain.Node]
@@ -92,7 +94,7 @@ type connection struct {
 // New returns a dashboard for a user's home directory.
 func New(u localnode.User, c Config) *Dashboard {
 	d := &Dashboard{cfg: c, user: u, work: make(chan func(context.Context))}
-	d.templates = parseTemplates(func() bool { return !d.inTeam.Load() })
+	d.templates = d.parseTemplates()
 	m, _, _ := localnode.JoinedMesh(u.Home) // The pages report a damaged mesh file.
 	d.inTeam.Store(m.Value.Params.Team)
 	return d
@@ -119,6 +121,7 @@ func (d *Dashboard) Run(ctx context.Context, s *web.Server) error {
 }
 
 func (d *Dashboard) mount(s *web.Server) {
+	d.root = s.SessionPath()
 	for pattern, h := range map[string]http.HandlerFunc{
 		"GET /{$}": d.page("overview", part{"roles", fastRefresh, d.overview}),
 		"GET /scripts/{name}": func(w http.ResponseWriter, r *http.Request) {

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -88,13 +89,43 @@ func TestCalendarSavesToPolicyOfRunningNode(t *testing.T) {
 	defer lock.Release()
 	must(0, lock.Announce(localnode.Holder{Policy: path}))
 	r := httptest.NewRequest("POST", "/provider/policy", nil)
-	r.PostForm = url.Values{"floor": {"2"}, "h": {"1"}}
+	r.PostForm = url.Values{"floor": {"2"}, "h": {"1"}, "version": {shownVersion(d, "/provider")}}
 	must(0, d.savePolicy(httptest.NewRecorder(), r))
 	if p := must(policy.Parse(must(os.ReadFile(path)))); p.Floor != 2*record.Credit {
 		t.Errorf("the node's floor is %v, want 2", p.Floor)
 	}
 	if got := New(h.User, Config{Policy: "flag.yaml"}).policyFile(); got != "flag.yaml" {
 		t.Errorf("with --policy flag.yaml, the calendar edits %s", got)
+	}
+}
+
+// shownVersion returns the version of the policy file that the calendar's form holds.
+func shownVersion(d *Dashboard, target string) string {
+	r := httptest.NewRequest("GET", target, nil)
+	must(0, r.ParseForm())
+	html := string(d.render(r, part{"calendar", once, d.calendar}))
+	return regexp.MustCompile(`name="version" value="(\w+)"`).FindStringSubmatch(html)[1]
+}
+
+func TestCalendarKeepsFileThatHasChanged(t *testing.T) {
+	d := New(localnode.User{Home: t.TempDir()}, Config{})
+	save := func(version string) error {
+		r := httptest.NewRequest("POST", "/provider/policy", nil)
+		r.PostForm = url.Values{"floor": {"2"}, "zone": {"UTC"}, "h": {"1"}, "version": {version}}
+		return d.savePolicy(httptest.NewRecorder(), r)
+	}
+	shown := shownVersion(d, "/provider")
+	const edited = "zone: Europe/Berlin\n"
+	must(0, os.WriteFile(d.policyFile(), []byte(edited), 0o600))
+	afterEstimate := shownVersion(d, "/provider?floor=2&h=1&version="+shown)
+	for _, version := range []string{shown, afterEstimate, ""} {
+		err := save(version)
+		if file := string(must(os.ReadFile(d.policyFile()))); err == nil || file != edited {
+			t.Errorf("version %q: got %v, and the file holds %q", version, err, file)
+		}
+	}
+	if err := save(shownVersion(d, "/provider")); err != nil {
+		t.Errorf("after a reload: %v", err)
 	}
 }
 

@@ -209,7 +209,7 @@ func (d *Dashboard) withClient(do func(http.ResponseWriter, *http.Request, *clie
 // redirect sends the browser to another page if err is nil, and returns err.
 func redirect(w http.ResponseWriter, r *http.Request, to string, err error) error {
 	if err == nil {
-		http.Redirect(w, r, to, http.StatusSeeOther)
+		http.Redirect(w, r, web.RootOf(r)+to, http.StatusSeeOther)
 	}
 	return err
 }
@@ -229,17 +229,19 @@ func message(err error) string {
 	return strings.TrimSpace(strings.TrimPrefix(b.String(), "meshctl: "))
 }
 
-// parseTemplates returns the pages. They leave money out while priced reports false.
-func parseTemplates(priced func() bool) *template.Template {
+// parseTemplates returns the pages. They leave money out in a team, and start each link with the session's path.
+func (d *Dashboard) parseTemplates() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
 		"credits": humanize.Credits, "signed": books.Credits, "span": humanize.Span, "size": humanize.Size,
 		"device": term.Device, "duty": term.Duty, "share": term.Reliability, "percent": percent,
 		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields, "modules": formModules,
 		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds, "ownLabels": ownLabels,
 		"rate": exchange.Rate, "number": formatNumber, "splitPrefix": splitPrefix.String, "deviceName": deviceName,
-		"priced": priced, "work": humanize.Work,
-		"title": func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },
-		"when":  func(t record.Millis) string { return t.Time().Local().Format("2 Jan 15:04:05") },
+		"work":   humanize.Work,
+		"priced": func() bool { return !d.inTeam.Load() },
+		"root":   func() string { return d.root },
+		"title":  func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },
+		"when":   func(t record.Millis) string { return t.Time().Local().Format("2 Jan 15:04:05") },
 	}).ParseFS(files, "templates/*.html"))
 }
 

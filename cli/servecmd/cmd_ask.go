@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/openai"
 	"idlemesh/mesh/serving/web"
 )
@@ -35,7 +38,8 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 	}
 	plain := c.String("output") != "json" && c.String("output") != "yaml"
 	out := term.Foreign(t.Out)
-	answer, err := openai.Client{URL: baseURL(c.String("url")), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context,
+	base := baseURL(c.String("url"))
+	answer, err := openai.Client{URL: base, Key: keyFor(c, base)}.Chat(c.Context,
 		chatRequest(c, args[0], args[1:]), func(text string) {
 			if plain {
 				fmt.Fprint(out, text)
@@ -61,6 +65,21 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 	t.Hint("usage", usage)
 	_, err = t.Encode(c, answer)
 	return err
+}
+
+// keyFor returns the API key for the server at a base URL. The home's local key goes only to the home's own server.
+func keyFor(c *cli.Context, base string) string {
+	key := os.Getenv("IDLEMESH_API_KEY")
+	home, err := localnode.Home(c)
+	if key != "" || err != nil {
+		return key
+	}
+	lock := filepath.Join(home, "serve")
+	own, found := localnode.FindHolder(lock)
+	if found && localnode.IsLocked(lock) && strings.Replace(base, "//localhost:", "//127.0.0.1:", 1) == own.Addr+"/v1" {
+		key, _ = apikey.In(home).Local() // Without the file, the server recognises its owner or says what it needs.
+	}
+	return key
 }
 
 // baseURL returns the base URL of the API, given any of the addresses that serve prints or takes.

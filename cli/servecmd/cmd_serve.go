@@ -114,7 +114,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	if err := lock.Announce(localnode.Holder{Addr: s.http.URL()}); err != nil { // The dashboard links to the playground.
 		return err
 	}
-	if keys, err := apikey.In(s.catalogue.Home).List(); s.http.NeedsKeys() && len(keys) == 0 {
+	if keys, err := apikey.In(s.catalogue.Home).List(); s.http.Exposed() && len(keys) == 0 {
 		return cmp.Or(err, term.Usage("meshctl key api new NAME",
 			"serve: this server is reachable from other machines, so it requires API keys, but none exist"))
 	}
@@ -185,6 +185,11 @@ func (s *server) printURLs() error {
 	if len(s.pool.Models()) == 0 {
 		s.State("models", "none yet · add one while this runs: meshctl models add FILE.gguf, or models use NAME")
 	}
+	if s.http.NeedsKeys() && !s.http.Exposed() {
+		if err := s.showLocalKey(); err != nil {
+			return fmt.Errorf("serve: create your API key: %w", err)
+		}
+	}
 	type view struct {
 		BaseURL    string `json:"base_url"`
 		Playground string `json:"playground"`
@@ -196,6 +201,22 @@ func (s *server) printURLs() error {
 			{Head: "playground", Cell: func(v view) string { return v.Playground }},
 			{Head: "needs a key", Cell: func(v view) string { return term.YesNo(v.NeedsKey) }},
 		})
+}
+
+// showLocalKey tells the owner which key to send, and creates it at the first start. The key can spend credits, so it
+// is printed to a terminal but never to a log file.
+func (s *server) showLocalKey() error {
+	keys := apikey.In(s.catalogue.Home)
+	secret, err := keys.EnsureLocal()
+	if err != nil {
+		return err
+	}
+	where := "it is in " + keys.LocalFile()
+	if term.IsTerminal(s.Err) {
+		where = secret + " · also in " + keys.LocalFile()
+	}
+	s.State("api key", where+" · give it to the playground, or to a client as OPENAI_API_KEY")
+	return nil
 }
 
 func (s *server) models() []catalogue.Entry {

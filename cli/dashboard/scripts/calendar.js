@@ -7,7 +7,7 @@ async function ask() {
   const { signal } = asking = new AbortController();
   const slow = setTimeout(() => estimate.textContent = 'Reading last week’s auctions…', 500);
   try {
-    const answer = await fetch('/provider?part=estimate&' + new URLSearchParams(new FormData(form)), { signal });
+    const answer = await fetch(location.pathname + '?part=estimate&' + new URLSearchParams(new FormData(form)), { signal });
     if (!answer.ok) throw new Error(answer.statusText);
     estimate.innerHTML = await answer.text();
   } catch (e) {

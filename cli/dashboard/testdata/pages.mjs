@@ -50,6 +50,8 @@ page.setDefaultTimeout(120_000);
 page.on('console', m => m.type() === 'error' && errors.push(m.text()));
 page.on('pageerror', e => errors.push(e.message));
 page.on('dialog', d => (errors.push('a user’s script ran'), d.dismiss()));
+// A browser sees the pages below the path of its session.
+const inSession = path => page.url().match(/^.*?\/session\/\w+/)[0] + path;
 const press = name => page.getByRole('button', { name }).click();
 const follow = name => page.getByRole('link', { name }).first().click();
 const sees = (where, hasText) => page.locator(where, { hasText }).first().waitFor();
@@ -76,7 +78,7 @@ async function inspect(name) {
 
 const markup = '<script>alert(1)</script>';
 async function submit(fields) {
-  await page.goto('/tenant');
+  await page.goto(inSession('/tenant'));
   await page.locator('[name=input]').setInputFiles(wasm); // This is the simplest way to obtain a File object.
   await page.evaluate(note => {
     const dataTransfer = new DataTransfer(), input = document.querySelector('[name=input]');
@@ -112,7 +114,7 @@ assert.match((await page.request.get(picture)).headers()['content-security-polic
 assert.match(read(await saved(() => follow('a&b.svg'))), /^<svg/);
 await inspect('job');
 
-const post = multipart => page.request.post('/tenant/jobs', { multipart: { module: fs.createReadStream(wasm), ...multipart } });
+const post = multipart => page.request.post(inSession('/tenant/jobs'), { multipart: { module: fs.createReadStream(wasm), ...multipart } });
 const large = { nonce: 'twice', name: 'large-model', 'min-vram': '80GiB', label: 'team=speech' };
 const [first, second] = await Promise.all([post(large), post(large)]);
 assert.match(first.url(), /jobs\/\w{52}$/, await first.text());
@@ -122,7 +124,7 @@ assert.match(await (await post({ module: { name: 'a.txt', mimeType: 'text/plain'
 
 assert.match(await (await post({ bundled: wasm })).text(), /offers no module/);
 
-await page.goto('/tenant');
+await page.goto(inSession('/tenant'));
 await page.locator('[name=bundled]').selectOption('generate');
 assert(await page.locator('[name=module]').isHidden());
 await page.locator('[name=input]').setInputFiles(model);
@@ -172,11 +174,11 @@ await inspect('provider-working');
 await press('Take my machine back');
 await sees('#now', 'Yours');
 assert.match(meshctl('node', 'status'), /paused/);
-await page.goto('/tenant');
+await page.goto(inSession('/tenant'));
 await follow('=1+1');
 await press('Cancel the job');
 await sees('h2', 'Cancelled');
-await page.goto('/provider');
+await page.goto(inSession('/provider'));
 await seesAnew('#device', 'paused by its owner');
 await seesAnew('#income dd', /[1-9]/);
 meshctl('node', 'resume');
@@ -242,7 +244,7 @@ const keeper = await start(...changed, 'node', 'run', '--gateway', '--keeper');
 await until(() => keeper.said.includes('started'));
 for (const whose of [['--node'], []]) inChanged('mesh', 'mint', 'replace', inChanged('key', 'show', ...whose).public_key);
 await page.goto(execFileSync(program, [...changed, 'dashboard', '--link', keeper.url]).toString().trim());
-await page.goto(new URL('/auditor/entries/1', keeper.url).href);
+await page.goto(inSession('/auditor/entries/1'));
 const chain = await page.locator('#verify').getAttribute('data-members');
 const mintKey = /(?<=\x04\x58\x20)[^](?=[^]{31}\x05\x81)/;
 for (const [text, verdict] of [
@@ -275,7 +277,7 @@ await page.goto(buyer.url);
 await sees('#wallet', /lab\s+5\.000 cr/);
 await sees('#roles', 'It is not for sale');
 assert.equal(await tabs(), 'Overview Tenant Market Models');
-await page.goto(new URL('/provider', buyer.url).href);
+await page.goto(inSession('/provider'));
 await sees('#now', 'Not for sale');
 await follow('Market');
 await sees('#offers', 'rack-3');

@@ -3,6 +3,7 @@
 package systemtest
 
 import (
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -133,7 +134,6 @@ func (m team) lookAround(job string) {
 func (m team) browse(job string) {
 	var details struct{ Ref string }
 	m.Decode(&details, tenant, "job", "get", job)
-	const origin = "http://127.0.0.1:7118"
 	link := regexp.MustCompile(`http://\S+\?\S+`)
 	markup := regexp.MustCompile(`<[^>]*>`)
 	for party, paths := range map[string]string{
@@ -144,7 +144,9 @@ func (m team) browse(job string) {
 		log, cookies := party+"-dashboard", party+".cookies"
 		m.Start(log, m.Command(party, "dashboard"))
 		m.AwaitLog(log, link.String())
-		m.at(party, "curl", "--fail", "--silent", "--cookie-jar", cookies, link.FindString(m.LogOf(log)))
+		login := m.commandAt(party, "curl", "--fail", "--silent", "--cookie-jar", cookies, "--output", os.DevNull,
+			"--write-out", "%{redirect_url}", link.FindString(m.LogOf(log)))
+		origin := strings.TrimSuffix(m.Exec(login).Stdout, "/")
 		for path := range strings.FieldsSeq(paths) {
 			var page string
 			m.Until("the page "+path, func() bool {

@@ -228,13 +228,10 @@ func (c *releasedClient) dashboardPage(path string) string {
 	jar, err := cookiejar.New(nil)
 	c.Check(err)
 	browser := http.Client{Jar: jar}
-	var page []byte
-	for _, url := range []string{link.FindString(c.LogOf("dashboard")), "http://" + addr + path} {
-		reply, err := browser.Get(url)
-		c.Check(err)
-		page, err = io.ReadAll(reply.Body)
-		c.Check(errors.Join(err, reply.Body.Close()))
-	}
+	reply, err := browser.Get(strings.Replace(link.FindString(c.LogOf("dashboard")), "/?", path+"?", 1))
+	c.Check(err)
+	page, err := io.ReadAll(reply.Body)
+	c.Check(errors.Join(err, reply.Body.Close()))
 	return string(page)
 }
 

@@ -5,7 +5,6 @@
 package apikey
 
 import (
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -28,7 +27,7 @@ var (
 	ErrExists  = errors.New("an API key with that name already exists")
 )
 
-// A Key holds the permissions of one API secret. The zero Key represents unauthenticated callers.
+// A Key holds the permissions of one API secret. The zero Key represents the home's owner.
 type Key struct {
 	ID      string        `json:"-"` // SHA-256 of the secret
 	Name    string        `json:"name"`
@@ -64,7 +63,7 @@ func (s Store) Add(k Key) (secret string, err error) {
 	if err := os.MkdirAll(string(s), 0o700); err != nil {
 		return "", err
 	}
-	secret = Prefix + strings.ToLower(rand.Text())
+	secret = newSecret()
 	return secret, s.write(idOf(secret)+keyFile, k)
 }
 

@@ -94,11 +94,14 @@ func (a API) Mount(s *web.Server) {
 				"must end in /v1 for OpenAI's clients but not for Anthropic's", r.Method, r.URL.Path),
 		}
 	}))
-	html := page
-	if s.NeedsKeys() {
-		html = strings.Replace(page, `id="login" hidden`, `id="login"`, 1)
-	}
-	s.Handle("GET /{$}", web.Public, web.File("text/html", []byte(html)))
+	withLogin := strings.Replace(page, `id="login" hidden`, `id="login"`, 1)
+	s.Handle("GET /{$}", web.Public, func(w http.ResponseWriter, r *http.Request) {
+		html := page
+		if s.NeedsKey(r) {
+			html = withLogin
+		}
+		web.File("text/html", []byte(html))(w, r)
+	})
 	s.Handle("GET /playground.js", web.Public, web.File("text/javascript", script))
 	s.Handle("GET /markdown-it.js", web.Public, web.File("text/javascript", markdownScript))
 	s.Handle("GET /openapi.yaml", web.Public, web.File("application/yaml", description))

@@ -2,8 +2,6 @@ package web
 
 import (
 	"context"
-	"crypto/subtle"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -12,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"idlemesh/mesh/identity"
 	"idlemesh/mesh/serving/apikey"
 )
 
@@ -20,10 +17,10 @@ import (
 type Access int
 
 const (
-	// Owner routes require the owner's token, even on loopback. Clients send it as a bearer token, or use the cookie
-	// that is set by visiting a URL with ?token=.
+	// Owner routes require the owner's token, even on loopback. Clients send it as a bearer token, or start a
+	// session by visiting a URL with ?token=.
 	Owner Access = iota
-	// Keyed routes require an API key if Server.NeedsKeys is true.
+	// Keyed routes require an API key, except from the user who runs the server; see Server.NeedsKey.
 	Keyed
 	// Public routes require nothing, and must not reveal private data.
 	Public
@@ -32,15 +29,18 @@ const (
 const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// NeedsKeys reports whether the server may be reachable from other machines, or from any web page.
-func (s *Server) NeedsKeys() bool {
+// Exposed reports whether the server may be reachable from other machines, or from any web page. It then accepts only
+// the keys that were added to its store.
+func (s *Server) Exposed() bool {
 	return !s.addr.IP.IsLoopback() || len(s.cfg.Hosts) > 0 || slices.Contains(s.cfg.Origins, AnyOrigin)
 }
 
-// OwnerURL returns a link to path that authenticates a browser for Owner routes.
-func (s *Server) OwnerURL(path string) string {
-	return s.URL() + path + "?token=" + url.QueryEscape(s.cfg.Token)
-}
+// NeedsKeys reports whether even the owner's own clients must send a key. That is so if the server is Exposed, or if
+// the system cannot tell which user has opened a connection, which only Linux does.
+func (s *Server) NeedsKeys() bool { return s.Exposed() || !s.knowsUsers }
+
+// NeedsKey reports whether the sender of a request must send a key to a Keyed route.
+func (s *Server) NeedsKey(r *http.Request) bool { return s.Exposed() || !isFromOwnUser(r) }
 
 // ServeHTTP rejects unknown origins and host names, and routes the rest.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -57,7 +57,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Message: fmt.Sprintf("host name %.80q is not allowed; start the server with --http-host NAME", r.Host),
 		})
 	case sameOrigin(r):
-		s.mux.ServeHTTP(w, r)
+		s.route(w, r)
 	case s.allowsOrigin(r.Header.Get("Origin")):
 		s.serveCrossOrigin(w, r)
 	default:
@@ -71,7 +71,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // allowsHost prevents DNS rebinding by accepting only known names. IP addresses cannot be rebound.
 func (s *Server) allowsHost(host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
-		return ip.IsLoopback() || s.NeedsKeys()
+		return ip.IsLoopback() || s.Exposed()
 	}
 	is := func(name string) bool { return strings.EqualFold(name, strings.TrimSuffix(host, ".")) }
 	return is("localhost") || slices.ContainsFunc(s.cfg.Hosts, is)
@@ -115,15 +115,26 @@ func bearer(r *http.Request) string {
 	return ""
 }
 
+// isOwner reports whether a request with the given secret comes from the owner, on this machine.
+func (s *Server) isOwner(r *http.Request, secret string) bool {
+	// OpenAI's clients always send an API key, so one without our prefix counts as none.
+	if !strings.HasPrefix(secret, apikey.Prefix) {
+		return !s.NeedsKey(r)
+	}
+	if s.Exposed() || s.cfg.Keys == "" {
+		return false
+	}
+	local, err := s.cfg.Keys.Local()
+	return err == nil && isSecret(secret, local)
+}
+
 func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		secret := bearer(r)
 		if !strings.HasPrefix(secret, apikey.Prefix) {
 			secret = r.Header.Get("X-Api-Key") // Anthropic's clients use this header.
 		}
-		// OpenAI clients always send an API key, so on loopback a key without our prefix is ignored rather than
-		// rejected.
-		if !s.NeedsKeys() && !strings.HasPrefix(secret, apikey.Prefix) {
+		if s.isOwner(r, secret) {
 			h(w, r)
 			return
 		}
@@ -146,39 +157,4 @@ func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 			})
 		}
 	}
-}
-
-func (s *Server) requireOwner(h http.HandlerFunc) http.HandlerFunc {
-	// Cookies are not scoped by port, so the cookie's name includes the port.
-	name := fmt.Sprint("idlemesh-", s.addr.Port)
-	is := func(t, want string) bool { return t != "" && subtle.ConstantTimeCompare([]byte(t), []byte(want)) == 1 }
-	return func(w http.ResponseWriter, r *http.Request) {
-		cookie, err := r.Cookie(name)
-		switch q := r.URL.Query(); {
-		case !sameOrigin(r):
-			Refuse(w, r, &Error{Status: 403, Code: "foreign_origin", Message: "this page allows no other origin"})
-		case r.Method == http.MethodGet && is(q.Get("token"), s.cfg.Token):
-			http.SetCookie(w, &http.Cookie{
-				Name: name, Value: s.session, Path: "/", HttpOnly: true, Secure: r.TLS != nil,
-				SameSite: http.SameSiteLaxMode,
-			})
-			q.Del("token")
-			http.Redirect(w, r,
-				(&url.URL{Path: "/" + strings.TrimLeft(r.URL.Path, "/"), RawQuery: q.Encode()}).String(),
-				http.StatusSeeOther)
-		case is(bearer(r), s.cfg.Token), err == nil && is(cookie.Value, s.session):
-			h(w, r)
-		default:
-			Refuse(w, r, &Error{
-				Status: 401, Code: "invalid_token",
-				Message: "this page requires the owner's token; open the link that meshctl printed",
-			})
-		}
-	}
-}
-
-// Token derives the owner's token from a home's key. It is valid for every server of that home.
-func Token(key identity.Key) string {
-	secret := key.Secret("http token")
-	return hex.EncodeToString(secret[:16])
 }

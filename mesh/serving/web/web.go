@@ -15,7 +15,10 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -61,9 +64,10 @@ type Server struct {
 	addr     *net.TCPAddr
 	mux      http.ServeMux
 	requests *prometheus.CounterVec
-	// This is the value of the owner's session cookie. It is valid only for this process, which limits the damage if
-	// it leaks: browsers also send cookies to other ports of the same host.
-	session string
+	session  session
+	patterns []string
+	// If knowsUsers is true, the system tells which user has opened a connection.
+	knowsUsers bool
 }
 
 // Listen binds HOST:PORT, or a bare PORT on loopback. The caller must then call Run or Close.
@@ -79,10 +83,12 @@ func Listen(addr string, c Config) (*Server, error) {
 		return nil, err
 	}
 	c.Metrics, c.Log = cmp.Or(c.Metrics, prometheus.NewRegistry()), cmp.Or(c.Log, slog.Default())
-	s := &Server{cfg: c, session: rand.Text(), listener: l, addr: l.Addr().(*net.TCPAddr),
+	s := &Server{cfg: c, listener: l, addr: l.Addr().(*net.TCPAddr),
 		requests: prometheus.NewCounterVec(
 			prometheus.CounterOpts{Name: "idlemesh_http_requests_total", Help: "HTTP requests answered."},
 			[]string{"route", "code"})}
+	s.session = session{path: sessionsPath + strings.ToLower(rand.Text()), cookie: rand.Text()}
+	s.knowsUsers = isOwnSocket(s.addr.AddrPort(), netip.AddrPort{})
 	if c.Certificate != nil {
 		s.listener = tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{*c.Certificate}})
 	}
@@ -104,10 +110,14 @@ func Listen(addr string, c Config) (*Server, error) {
 
 // Handle registers h for a pattern of http.ServeMux, with the given access requirement.
 func (s *Server) Handle(pattern string, access Access, h http.HandlerFunc) {
+	s.patterns = append(s.patterns, pattern)
 	s.mux.Handle(pattern,
 		promhttp.InstrumentHandlerCounter(s.requests.MustCurryWith(prometheus.Labels{"route": pattern}),
 			s.guard(access, h)))
 }
+
+// Patterns returns the patterns of all routes.
+func (s *Server) Patterns() []string { return slices.Clone(s.patterns) }
 
 // URL returns the server's base URL as seen from this machine, without a trailing slash.
 func (s *Server) URL() string {
