@@ -151,7 +151,6 @@ func (t commands) meshInit(c *cli.Context) error {
 	}
 	next := "start it with meshctl node run --gateway --keeper, then: meshctl mesh invite --credits 5"
 	if m.Params.Team {
-		t.State("ledger", "anyone who can reach this address can read the members' names and use, but no job's data")
 		next = "start it with meshctl node run, then: meshctl mesh invite --uses 10"
 	}
 	defer t.State("next", next)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
@@ -62,8 +63,15 @@ func (u User) accept(ctx context.Context, v client.Invite) error {
 }
 
 // checkMember returns an error unless the user's key already belongs to a mesh that this home has not joined, as after
-// the key was restored from a backup.
+// the key was restored from a backup. A node that the mesh names needs no ledger to join, because the ledger may be
+// waiting for that node.
 func (u User) checkMember(ctx context.Context, m SignedMesh, cfg client.Config) error {
+	if node, exists := ExistingKey(NodeKeyFile(u.Home)); exists {
+		isNode := func(x record.Member) bool { return x.Key.ID() == node.ID() }
+		if slices.ContainsFunc(slices.Concat(m.Value.Keepers, m.Value.Gateways, m.Value.Witnesses), isNode) {
+			return nil
+		}
+	}
 	_, err := u.Through(ctx, m, cfg, func(ctx context.Context, cl *client.Client) error {
 		return cl.CheckAdmitted(ctx, cl.ID())
 	})

@@ -54,6 +54,7 @@ var groups = map[string]group{
 	"cli/internal/exchange/": applications,
 	"cli/internal/filebatch": applications,
 	"cli/internal/httpflags": applications,
+	"cli/internal/lender":    applications,
 	"cli/internal/modelfit":  applications,
 	"cli/servecmd":           applications,
 	// These offer or describe an application beside the core.

@@ -17,6 +17,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/httpflags"
+	"idlemesh/cli/internal/lender"
 	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -151,7 +152,7 @@ func (s *server) run(ctx context.Context) error {
 	s.cfg.Demand = &s.mesh
 	s.pool = replica.New(s.models, s.launch, s.cfg)
 	if !s.c.IsSet("module") { // Other commands expect the answers of the bundled module.
-		defer lend(lenderDir(s.catalogue.Home, s.mesh.Client), s.pool, s.cfg.Log)()
+		defer lender.Start(lender.Dir(s.catalogue.Home, s.mesh.Client), s.pool, s.cfg.Log)()
 	}
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
 	api := openai.API{

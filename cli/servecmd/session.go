@@ -15,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/lender"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -90,7 +91,7 @@ func (t Commands) withSession(
 	}
 	var jobs jobList
 	mesh.Log, mesh.Submitted = slog.New(log), jobs.add
-	locks := takeSessionLocks(filepath.Join(lenderDir(home, cl), "sessions"))
+	locks := takeSessionLocks(filepath.Join(lender.Dir(home, cl), "sessions"))
 	defer locks.release()
 	mesh.Server = locks.own
 	adoptable := max(c.Int("max-replicas"), 1)
@@ -105,12 +106,12 @@ func (t Commands) withSession(
 	launch := explainWaits(mesh.Launch, o.events)
 	// Another command's replica need not meet the terms that these flags ask for.
 	if !o.ownReplica && !c.IsSet("trace") && !slices.ContainsFunc(jobOptions, c.IsSet) {
-		launch = borrowFirst(lenderDir(home, cl), launch, o.events)
+		launch = lender.BorrowFirst(lender.Dir(home, cl), launch, o.events)
 	}
 	launch = orphans.Before(launch)
 	cfg := replica.Config{Max: c.Int("max-replicas"), Demand: &mesh, Log: slog.New(warningsOnly{log})}
 	s := session{o.model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{o.model} }, launch, cfg)}
-	stopLending := lend(lenderDir(home, cl), s.pool, cfg.Log)
+	stopLending := lender.Start(lender.Dir(home, cl), s.pool, cfg.Log)
 	poolCtx, stopPool := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { s.pool.Run(poolCtx) })

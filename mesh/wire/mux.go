@@ -28,6 +28,8 @@ type Mux struct {
 	Roles func(record.NodeID) Role
 	// Owner returns the owner of an object, such as a job. If it is nil, no caller gets the Owner role.
 	Owner func(context.Context, record.Ref) (record.NodeID, error)
+	// CheckMember fails with Denied for a caller who is no member of a team. Nil means that the mesh is open to all.
+	CheckMember func(context.Context, Caller) error
 
 	// Asked, if not nil, is called when a request arrives and again when it has been answered.
 	Asked func()
@@ -90,8 +92,24 @@ func authorize[Q, R any](
 			}
 			return &Error{Code: Denied, Text: fmt.Sprintf("%s: permission denied for %s", v.name, c.ID.Short())}
 		}
+		if m.CheckMember != nil && v.allowed&(Anyone|Outsider) == Anyone {
+			if err := m.CheckMember(ctx, c); err != nil && !onlyJoins(q) {
+				return err
+			}
+		}
 		return f(ctx, c, q, send)
 	}
+}
+
+// onlyJoins reports whether a request does nothing but use invitations, which are their own credentials.
+func onlyJoins(q any) bool {
+	request, _ := q.(AppendRequest)
+	for _, raw := range request.Entries {
+		if e, err := record.Open[record.Entry](raw); err != nil || e.Value.Kind != record.TypeJoin {
+			return false
+		}
+	}
+	return len(request.Entries) > 0
 }
 
 // These constants limit the total memory used by requests. Without them, an untrusted peer could exhaust memory by

@@ -7,11 +7,12 @@ type Role uint16
 
 // Roles used for authorisation.
 const (
-	Anyone   Role = 1 << iota // any key that completed the handshake
+	Anyone   Role = 1 << iota // any key that completed the handshake, but in a team only a member
 	Gateway                   // one of the mesh's current gateways
 	Keeper                    // one of the mesh's current keepers
 	Owner                     // owns the object that the request names
 	Operator                  // operates the node that receives the request
+	Outsider                  // even a key that is no member of the team; only an RPC has this role, in addition to Anyone
 )
 
 // RolesIn returns the roles that mesh file m gives to id.
@@ -30,5 +31,5 @@ func RolesIn(m record.Mesh, id record.NodeID) Role {
 // role must implement it.
 type Owned interface{ Object() record.Ref }
 
-// The allowed function is the only authorisation check: the caller must have at least one of the permitted roles.
+// The allowed function reports whether the caller has at least one of the permitted roles.
 func allowed(may, has Role) bool { return may&has != 0 }

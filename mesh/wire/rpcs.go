@@ -6,7 +6,8 @@ import (
 )
 
 // This file lists every RPC. The last field of each gives the roles that may call it; all other callers are denied.
-// The file testdata/rpcs.golden pins those roles, and TestAuthorizationTable in mesh/node checks them on real nodes.
+// The file testdata/rpcs.golden pins those roles, and cli/internal/accesstest checks them on real nodes.
+// An Outsider may call what it takes to join a team, and RPCs whose handlers admit only the peers that they know.
 var (
 	// Gateway RPCs for tenants and providers.
 	Submit    = RPC[JobRequest, Admitted]{"submit", Anyone} // the job's signature identifies the tenant
@@ -63,7 +64,7 @@ var (
 	// Provider RPCs for these paths. AcceptRelay takes over its stream.
 	Punch       = RPC[PunchRequest, Candidates]{"punch", Gateway}
 	AcceptRelay = RPC[Relayed, Ack]{"accept-relay", Gateway}
-	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone} // open to the lease's parties and pool hub
+	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone | Outsider} // open to the lease's parties and pool hub
 
 	// RPCs with which the provider of rank 0 runs a pool's hub. The gateway admits only that provider.
 	HostPool      = RPC[HostPoolRequest, Ack]{"host-pool", Gateway} // takes over its stream
@@ -75,7 +76,7 @@ var (
 	Holders         = RPC[HoldersRequest, HoldersReply]{"holders", Anyone}
 	IntroduceHolder = RPC[IntroduceHolderRequest, Candidates]{"introduce-holder", Anyone}
 	Share           = RPC[ShareRequest, Candidates]{"share", Gateway}
-	Chunks          = RPC[ChunksRequest, Ack]{"chunks", Anyone} // takes over its stream
+	Chunks          = RPC[ChunksRequest, Ack]{"chunks", Anyone | Outsider} // takes over its stream
 
 	// RPCs that erase an ended job's data, on a gateway and on a provider.
 	Erase  = RPC[JobQuery, EraseReply]{"erase", Owner}
@@ -90,7 +91,7 @@ var (
 	// Provider RPC with which the owner pauses, drains or resumes the node.
 	Wish = RPC[WishRequest, Offer]{"wish", Operator}
 
-	// Keeper RPCs. The log is public, so most are open to any caller.
+	// Keeper RPCs. The log is public, so most are open to any caller, or to any member of a team.
 	Append  = RPC[AppendRequest, Appended]{"append", Anyone} // each entry's signature identifies its author
 	Head    = RPC[HeadRequest, HeadReply]{"head", Anyone}
 	Prove   = RPC[ProveRequest, ProveReply]{"prove", Anyone}
@@ -113,11 +114,11 @@ var (
 	// RPCs that every node serves.
 	Status    = RPC[StatusRequest, StatusReply]{"status", Anyone}
 	Health    = RPC[StatusRequest, HealthReply]{"health", Anyone}
-	Hello     = RPC[HelloRequest, HelloReply]{"hello", Anyone}
-	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone}
-	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone} // The caller can read a mesh file with a feature level.
-	Members   = RPC[MembersRequest, MembersReply]{"members", Anyone}
-	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone}
+	Hello     = RPC[HelloRequest, HelloReply]{"hello", Anyone | Outsider}
+	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone | Outsider}
+	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone | Outsider} // for callers that know feature levels
+	Members   = RPC[MembersRequest, MembersReply]{"members", Anyone | Outsider}
+	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone | Outsider}
 	Paths     = RPC[PathsRequest, PathsReply]{"paths", Operator}
 	Peers     = RPC[PeersRequest, Peer]{"peers", Operator}
 )
@@ -256,7 +257,7 @@ var (
 
 	// Provider RPCs. A provider answers the pings of gateways, and of tenants that a gateway has named with AllowPing.
 	AllowPing = RPC[AllowPingRequest, Candidates]{"allow-ping", Gateway}
-	Ping      = RPC[Echo, Echo]{"ping", Anyone}
+	Ping      = RPC[Echo, Echo]{"ping", Anyone | Outsider}
 )
 
 // An Ack is an empty reply that indicates success.
@@ -265,7 +266,7 @@ type Ack struct{}
 // These RPCs carry the calls of a durable service, through its gateway and to its provider.
 var (
 	CallInOrder  = RPC[OrderedCall, OrderedReply]{"call-in-order", Owner}
-	ServeInOrder = RPC[OrderedCall, OrderedReply]{"serve-in-order", Anyone} // open to the lease's parties
+	ServeInOrder = RPC[OrderedCall, OrderedReply]{"serve-in-order", Anyone | Outsider} // open to the lease's parties
 
 	// These RPCs let answered calls outlast their caller; see KeptCalls.
 	BeginCalls = RPC[BeginRequest, BeginReply]{"begin-calls", Owner}
@@ -275,5 +276,5 @@ var (
 
 	// These two RPCs carry a call's large request or reply by the same routes. Each upgrades its stream to raw bytes.
 	RelayMessage    = RPC[MessageTransfer, TransferReply]{"relay-message", Owner}
-	TransferMessage = RPC[MessageTransfer, TransferReply]{"transfer-message", Anyone}
+	TransferMessage = RPC[MessageTransfer, TransferReply]{"transfer-message", Anyone | Outsider}
 )

@@ -55,26 +55,39 @@ const (
 // Handler serves the provider's webhooks and members' requests. Each is authenticated by its own signature.
 func (x *Exchange) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+WebhookPath, x.webhook)
-	mux.HandleFunc("POST "+requestPath, func(w http.ResponseWriter, r *http.Request) {
-		link, err := x.link(r.Context(), r.Body)
-		status, reply := http.StatusOK, Reply{URL: link}
-		if refusal, ok := errors.AsType[*wire.Error](err); ok &&
-			(refusal.Code == wire.Invalid || refusal.Code == wire.Denied) {
-			status, reply.Error, reply.Next = http.StatusBadRequest, refusal.Text, refusal.Next
-		} else if err != nil { // The error may describe the operator's account with the provider.
-			x.Log.Warn("cannot answer a member", "err", err)
-			status, reply.Error = http.StatusBadGateway, "the exchange has failed; its operator's log says why"
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(status)
-		_ = json.NewEncoder(w).Encode(reply) // The member asks again if the reply is lost.
-	})
-	mux.HandleFunc("GET "+DonePath, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-		fmt.Fprintln(w, "You can close this page. To see your credits and withdrawals, run: meshctl account show")
-	})
+	for pattern, h := range x.Routes() {
+		mux.Handle(pattern, h)
+	}
 	return http.MaxBytesHandler(mux, maxBody)
+}
+
+// Routes returns the handlers behind Handler, by their patterns.
+func (x *Exchange) Routes() map[string]http.HandlerFunc {
+	return map[string]http.HandlerFunc{
+		"POST " + WebhookPath: x.webhook,
+		"POST " + requestPath: x.request,
+		"GET " + DonePath:     done,
+	}
+}
+
+func (x *Exchange) request(w http.ResponseWriter, r *http.Request) {
+	link, err := x.link(r.Context(), r.Body)
+	status, reply := http.StatusOK, Reply{URL: link}
+	if refusal, ok := errors.AsType[*wire.Error](err); ok &&
+		(refusal.Code == wire.Invalid || refusal.Code == wire.Denied) {
+		status, reply.Error, reply.Next = http.StatusBadRequest, refusal.Text, refusal.Next
+	} else if err != nil { // The error may describe the operator's account with the provider.
+		x.Log.Warn("cannot answer a member", "err", err)
+		status, reply.Error = http.StatusBadGateway, "the exchange has failed; its operator's log says why"
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(reply) // The member asks again if the reply is lost.
+}
+
+func done(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	fmt.Fprintln(w, "You can close this page. To see your credits and withdrawals, run: meshctl account show")
 }
 
 // webhook succeeds only once the ledger is up to date, so that the provider sends the webhook again otherwise.

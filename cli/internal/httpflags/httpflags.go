@@ -28,7 +28,7 @@ func flags(what, addr, keyScope string) []cli.Flag {
 		&cli.StringFlag{
 			Name:  "http",
 			Value: addr,
-			Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires keys from 'meshctl key api'" + keyScope,
+			Usage: "Serve " + what + " on `ADDR`; other users and machines need keys from 'meshctl key api'" + keyScope,
 		},
 		&cli.StringSliceFlag{
 			Name:  "http-host",

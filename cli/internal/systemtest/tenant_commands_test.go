@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"regexp"
+	"strings"
 	"time"
 
 	"idlemesh/cli/internal/exchange/stripetest"

@@ -175,7 +175,7 @@ paths:
         default: {$ref: "#/components/responses/Error"}
 components:
   securitySchemes:
-    key: {type: http, scheme: bearer, description: A key from meshctl key api new. Not required on loopback.}
+    key: {type: http, scheme: bearer, description: A key from meshctl key api new. On Linux the server's own user needs none on loopback.}
     anthropicKey: {type: apiKey, in: header, name: x-api-key, description: The same key}
   responses:
     MessagesError:

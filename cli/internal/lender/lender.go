@@ -1,4 +1,5 @@
-package servecmd
+// Package lender lets the commands of one home share the replicas of their models.
+package lender
 
 import (
 	"context"
@@ -23,15 +24,15 @@ import (
 	"idlemesh/mesh/serving/replica"
 )
 
-// lenderDir returns the directory in which a home's commands announce their pools on one mesh. Each holds a lock there,
+// Dir returns the directory in which a home's commands announce their pools on one mesh. Each holds a lock there,
 // and its address file has a loopback URL with a secret path, which only the home's owner can read.
-func lenderDir(home string, cl *client.Client) string {
+func Dir(home string, cl *client.Client) string {
 	return filepath.Join(home, "locks", "replicas-"+cl.Mesh().Ref().String()[:12])
 }
 
-// lend lets the home's other commands use a pool's replicas, until the returned function is called. A pool works
+// Start lets the home's other commands use a pool's replicas, until the returned function is called. A pool works
 // without that, so a failure is only a warning.
-func lend(dir string, pool *replica.Pool, log *slog.Logger) (stop func()) {
+func Start(dir string, pool *replica.Pool, log *slog.Logger) (stop func()) {
 	base, secret := filepath.Join(dir, rand.Text()), "/"+rand.Text()
 	warn := func(err error) { log.Warn("other commands cannot use this one's replicas", "why", err) }
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -61,8 +62,8 @@ func lend(dir string, pool *replica.Pool, log *slog.Logger) (stop func()) {
 	}
 }
 
-// borrowFirst returns a launcher that prefers a replica that another command of the home already has.
-func borrowFirst(dir string, launch replica.Launcher, events io.Writer) replica.Launcher {
+// BorrowFirst returns a launcher that prefers a replica that another command of the home already has.
+func BorrowFirst(dir string, launch replica.Launcher, events io.Writer) replica.Launcher {
 	return func(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (replica.Job, error) {
 		files, _ := os.ReadDir(dir) // Without the directory there is no lender.
 		for _, file := range files {

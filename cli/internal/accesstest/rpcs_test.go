@@ -1,7 +1,8 @@
-package node_test
+package accesstest
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"os"
 	"reflect"
@@ -13,24 +14,25 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
 
 // rpcTable lists each RPC with the roles that may call it. A test in mesh/wire keeps it complete.
-const rpcTable = "../wire/testdata/rpcs.golden"
+const rpcTable = "../../../mesh/wire/testdata/rpcs.golden"
 
-// TestAuthorizationTable sends every RPC from every kind of caller to every kind of node. A node that serves the RPC
-// must refuse exactly the callers that have none of its roles. Handlers may refuse more; other tests cover that.
-func TestAuthorizationTable(t *testing.T) {
+// checkRPCs sends every RPC from every kind of caller to every kind of node. A node that serves the RPC must refuse
+// exactly the callers that have none of its roles. Handlers may refuse more; other tests cover that.
+func checkRPCs(t *testing.T, isTeam bool) {
 	table := map[string][]string{}
 	for line := range strings.Lines(string(orFatal(os.ReadFile(rpcTable))(t))) {
 		fields := strings.Fields(line)
 		table[fields[0]] = fields[1:]
 	}
 	synctest.Test(t, func(t *testing.T) {
-		servers, callers, calls := authorizationMesh(t)
+		servers, callers, calls := authorizationMesh(t, isTeam)
 		refusals := 0
 		for _, name := range slices.Sorted(maps.Keys(table)) {
 			i := slices.IndexFunc(calls, func(c rpcCall) bool { return c.name == name })
@@ -49,8 +51,9 @@ func TestAuthorizationTable(t *testing.T) {
 					if wire.Is(err, wire.Invalid) && strings.HasPrefix(err.Error(), name+": decode") {
 						t.Fatalf("the request in everyRPC is malformed: %v", err)
 					}
-					allowed := slices.Contains(table[name], "Anyone") || slices.Contains(table[name], c.role)
-					refused := wire.Is(err, wire.Denied) && strings.HasPrefix(err.Error(), name+": permission denied for ")
+					allowed := slices.Contains(table[name], c.role) || slices.Contains(table[name], "Anyone") && c.role != "Outsider"
+					refused := wire.Is(err, wire.Denied) && (strings.HasPrefix(err.Error(), name+": permission denied for ") ||
+						strings.HasSuffix(err.Error(), c.id.Short()+" is not one"))
 					if refused == allowed || wire.IsUnreachable(err) {
 						t.Errorf("%s from %s to the %s = %v, but its roles are %v", name, c.name, server, err, table[name])
 					} else if refused {
@@ -66,45 +69,92 @@ func TestAuthorizationTable(t *testing.T) {
 	})
 }
 
-// An rpcCaller is a peer that has at most one role besides Anyone.
+// An rpcCaller is a peer that has at most one role besides Anyone. An Outsider lacks even that.
 type rpcCaller struct {
 	name, role string
+	id         record.NodeID
 	endpoint   *mesh.Endpoint
 }
 
 // authorizationMesh starts a mesh whose gateways, keepers and providers are separate nodes, and runs a job on it. It
 // returns one node of each kind, a caller for each role, and requests about that job.
-func authorizationMesh(t *testing.T) (map[string]record.NodeID, []rpcCaller, []rpcCall) {
-	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true}, seller(10, 0), seller(20, 0))
-	operator, stranger := meshtest.NewKey(t), meshtest.NewKey(t)
+func authorizationMesh(t *testing.T, isTeam bool) (map[string]record.NodeID, []rpcCaller, []rpcCall) {
+	layout := meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true}
+	if isTeam {
+		layout.Params = func(p *record.Params) { *p = record.TeamParams() }
+	}
+	m := meshtest.NewLayout(t, layout)
+	c := m.Client(m.Tenant)
+	// The newMember function returns the key of a member of the team, or of an account with credits.
+	newMember := func() identity.Key {
+		key, invite := meshtest.NewKey(t), client.NewInvite(m.File.Ref(), nil)
+		terms := record.Invitation{Uses: 1, Expires: record.At(time.Now().Add(time.Hour))}
+		if !isTeam {
+			terms.Credits = 10 * record.Credit
+		}
+		if err := errors.Join(c.Invite(t.Context(), invite, terms), m.Client(key).Redeem(t.Context(), invite)); err != nil {
+			t.Fatal(err)
+		}
+		return key
+	}
+	newSeller := func() *meshtest.Node {
+		n := &meshtest.Node{Key: newMember()}
+		n.Config.Provider, n.Config.Workers.Device, n.Config.Policy.Floor = true, "cpu", 1
+		m.Add(n)
+		m.Sellers = append(m.Sellers, n)
+		return n
+	}
+	time.Sleep(10 * time.Second)
+	operator, tenant, stranger, provider := meshtest.NewKey(t), newMember(), newMember(), newSeller()
+	time.Sleep(10 * time.Second)
+	request, receipt := runJob(t, m.Client(tenant))
 	servers := map[string]record.NodeID{}
-	for name, n := range map[string]*meshtest.Node{"gateway": m.Gate, "keeper": m.Keepers[1], "provider": m.Sellers[1]} {
+	for name, n := range map[string]*meshtest.Node{"gateway": m.Gate, "keeper": m.Keepers[1], "provider": newSeller()} {
 		n.Stop()
 		n.Config.Operator, n.Config.Auditor, servers[name] = operator.ID(), n.Config.Keeper, n.Key.ID()
 		n.Start()
 	}
 	time.Sleep(10 * time.Second)
-	c := m.FundedClient()
-	orFatal(c.Deposit(t.Context(), stranger.ID(), record.Credit, "stranger"))(t)
-	request := orFatal(c.Prepare(t.Context(), steps(1)))(t)
-	settled := first(watchToEnd(t, c, orFatal(c.Send(t.Context(), request))(t).Job), wire.Settled)
-	if settled.Node != m.Sellers[0].Key.ID() {
-		t.Fatalf("the job did not run on the cheaper provider: %+v", settled)
-	}
 	// These nodes stop, so that the test is the only user of their keys.
-	gateway, keeper, provider := m.Keepers[0], m.Keepers[2], m.Sellers[0]
+	gateway, keeper := m.Keepers[0], m.Keepers[2]
 	for _, n := range []*meshtest.Node{gateway, keeper, provider} {
 		n.Stop()
 	}
 	time.Sleep(5 * time.Second)
-	return servers, []rpcCaller{
-		{"another tenant", "", m.Endpoint(stranger)},
-		{"the job's provider", "", m.Endpoint(provider.Key)},
-		{"a keeper", "Keeper", m.Endpoint(keeper.Key)},
-		{"a gateway", "Gateway", m.Endpoint(gateway.Key)},
-		{"the operator", "Operator", m.Endpoint(operator)},
-		{"the job's tenant", "Owner", m.Endpoint(m.Tenant)},
-	}, everyRPC(t, m.Tenant, request.Job, *settled.Receipt)
+	caller := func(name, role string, key identity.Key) rpcCaller {
+		return rpcCaller{name, role, key.ID(), m.Endpoint(key)}
+	}
+	callers := []rpcCaller{
+		caller("another tenant", "", stranger),
+		caller("the job's provider", "", provider.Key),
+		caller("a keeper", "Keeper", keeper.Key),
+		caller("a gateway", "Gateway", gateway.Key),
+		caller("the operator", "Operator", operator),
+		caller("the job's tenant", "Owner", tenant),
+	}
+	if isTeam {
+		callers = append(callers, caller("a key without an invitation", "Outsider", meshtest.NewKey(t)))
+	}
+	return servers, callers, everyRPC(t, tenant, request.Job, receipt)
+}
+
+// runJob runs a job of one task to its end.
+func runJob(t *testing.T, c *client.Client) (request client.Signed, receipt record.Signed[record.Receipt]) {
+	module := meshtest.Guest{Steps: 1, Spin: 1000}.Wasm()
+	terms := client.Request{Module: module, MaxPrice: meshtest.Price, MaxTotal: record.Credit}
+	request = orFatal(c.Prepare(t.Context(), terms))(t)
+	for e, err := range c.Watch(t.Context(), orFatal(c.Send(t.Context(), request))(t).Job, false) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e.Kind == wire.Settled {
+			receipt = *e.Receipt
+		}
+	}
+	if receipt.Value.Job != request.Job.Ref() {
+		t.Fatal("the job has not run")
+	}
+	return request, receipt
 }
 
 // An rpcCall sends one request, and returns the error of the first reply.
@@ -118,7 +168,12 @@ func rpcCallOf[Q, R any](v wire.RPC[Q, R], q Q) rpcCall {
 	return rpcCall{name, func(ctx context.Context, from *mesh.Endpoint, to record.NodeID) error {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // A refusal is immediate, but a handler may wait.
 		defer cancel()
-		return upgradeError(ctx, from, to, v, q) // Unlike Call, Upgrade never reuses a stream that a handler took over.
+		// Unlike Call, Upgrade never reuses a stream that a handler took over.
+		_, s, err := wire.Upgrade(ctx, from, to, v, q)
+		if err == nil {
+			s.Close()
+		}
+		return err
 	}}
 }
 
