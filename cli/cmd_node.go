@@ -342,6 +342,11 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if cfg.Backups != "" && !cfg.Keeper {
 		return term.Usage("meshctl ledger mirror DIR --follow", "node run: --backup: only a keeper has a ledger to back up")
 	}
+	if cfg.Keeper {
+		if err := localnode.CheckLedgerNotLost(u.Home, m, time.Now()); err != nil {
+			return err
+		}
+	}
 	if cfg.Provider && !cfg.Gateway && !cfg.Keeper && !cfg.Witness {
 		if err := u.CheckAdmitted(c.Context, m, key.ID()); err != nil {
 			return err
@@ -361,6 +366,11 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	r, err := localnode.Run(c.Context, s, key, m, cfg)
 	if err != nil {
 		return errors.Join(err, s.Release())
+	}
+	if cfg.Keeper {
+		if err := localnode.NoteLedgerKept(u.Home, m); err != nil { // A keeper with a full disk must still serve reads.
+			fmt.Fprintln(t.Err, "warning: cannot record that this home holds the ledger:", err)
+		}
 	}
 	if err := s.Announce(holderOf(c, localnode.Loopback(r.Addr()), r.ID())); err != nil {
 		return errors.Join(err, r.Stop())

@@ -70,6 +70,7 @@ func RootHome(c *cli.Context) (string, error) {
 //	alerts.yaml     the alert configuration; alerts-MESH.json holds the alert state
 //	mesh.cbor       the mesh that was created or joined; without it, the embedded mesh is used
 //	mesh.members    the membership chain, once the mesh's members have changed
+//	mesh.kept       the ID of that mesh, once this home has held its ledger
 //	addresses.json  gateway and keeper addresses in addition to those in mesh.cbor
 //	embedded.cbor   the mesh file of the embedded, single-node mesh
 //	embedded.lock   locked by the process that runs the embedded node (see NodeLock)
