@@ -61,6 +61,9 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 	u := User{Home: dir, Key: key, runsJobs: needsProvider(c), ledgerOnly: needsOnlyLedger(c)}
 	m, ok, err := JoinedMesh(dir)
 	use = withNames(c, use)
+	if !c.Bool("pipe") { // The program at the other end of call --pipe reads only its errors.
+		use = u.withRejections(t, use)
+	}
 	switch {
 	case err != nil:
 		return err

@@ -71,6 +71,7 @@ func RootHome(c *cli.Context) (string, error) {
 //	mesh.cbor       the mesh that was created or joined; without it, the embedded mesh is used
 //	mesh.members    the membership chain, once the mesh's members have changed
 //	mesh.kept       the ID of that mesh, once this home has held its ledger
+//	announced-ID    the ledger index up to which rejected results have been announced
 //	addresses.json  gateway and keeper addresses in addition to those in mesh.cbor
 //	embedded.cbor   the mesh file of the embedded, single-node mesh
 //	embedded.lock   locked by the process that runs the embedded node (see NodeLock)

@@ -1,11 +1,14 @@
 """Errors cross from meshctl as codes."""
 
+import json
 import pickle
+import sys
 
 import idlemesh
 import pytest
-from idlemesh._client import messages
-from idlemesh._format.contract import CODE_STORAGE_QUOTA
+from idlemesh._client import meshctl, messages
+from idlemesh._client.meshctl import meanwhile
+from idlemesh._format.contract import CODE_REJECTED, CODE_STORAGE_QUOTA
 
 
 @pytest.mark.gateway_flags("--quota=1MiB", "--provider", "--device=cpu")
@@ -23,3 +26,25 @@ def test_a_full_quota_has_its_code(mesh, tmp_path):
 def test_what_a_module_prints_stays_plain_text(printed):
     assert messages.split(printed) == (printed, [])
     assert messages.error_of(1, printed, idlemesh.JobFailed).code is None
+
+
+def in_the_background(*args: str) -> None:
+    with meanwhile(*args):  # A fixture replaces the attribute of the module.
+        pass
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        meshctl.run,
+        lambda *args: meshctl._submit(args, idlemesh.Error),
+        lambda *args: list(meshctl.lines(*args)),
+        in_the_background,
+    ],
+    ids=["run", "submit", "lines", "meanwhile"],
+)
+def test_every_kind_of_command_passes_a_rejected_result_on(command, monkeypatch):
+    record = json.dumps({"is_error": False, "code": CODE_REJECTED, "text": "job j-1 was wrong", "hint": ""})
+    monkeypatch.setattr(meshctl, "executable", lambda: sys.executable)
+    with pytest.warns(match="job j-1 was wrong"):
+        command("-c", f"import sys; print(chr(30) + {record!r}, file=sys.stderr)")

@@ -43,7 +43,7 @@ func pythonContract() string {
 		{"CODE_NOT_FINITE", contract.CodeNotFinite}, {"CODE_STORAGE_QUOTA", contract.CodeStorageQuota},
 		{"CODE_ROUTINE", contract.CodeRoutine}, {"CODE_LEFTOVER_FILES", contract.CodeLeftoverFiles},
 		{"CODE_HUB_FAILED", contract.CodeHubFailed}, {"CODE_PROGRESS", contract.CodeProgress},
-		{"CODE_NOT_DURABLE", contract.CodeNotDurable},
+		{"CODE_NOT_DURABLE", contract.CodeNotDurable}, {"CODE_REJECTED", contract.CodeRejected},
 		{"MESSAGES_VARIABLE", contract.MessagesVariable}, {"RECORD_SEPARATOR", contract.RecordSeparator},
 		{"MAX_OPERANDS", contract.MaxOperands}, {"CONSTANT_BYTES", contract.ConstantBytes},
 		{"REQUESTS_FILE", contract.RequestsFile}, {"REPLIES_FILE", contract.RepliesFile},

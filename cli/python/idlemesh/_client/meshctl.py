@@ -10,12 +10,12 @@ from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
 from importlib import metadata
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from .._base.errors import Error
 from .._base.source import PACKAGE
 from .._format.contract import MESSAGES_VARIABLE
-from .messages import error_of
+from .messages import error_of, warn_of_rejections
 from .transfers import show_progress
 
 _PROGRAM_NAMES = ("meshctl", "meshctl.exe")
@@ -83,9 +83,11 @@ def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) 
     with _start(args, subprocess.PIPE) as process:
         try:
             out, err = (text.decode(errors="replace") for text in process.communicate(timeout=timeout))
-        except subprocess.TimeoutExpired:
+        except subprocess.TimeoutExpired as expired:
             process.kill()
+            warn_of_rejections((expired.stderr or b"").decode(errors="replace"))
             raise
+    warn_of_rejections(err)
     if process.returncode != 0:
         raise error_of(process.returncode, err, failure)
     return out, err
@@ -102,15 +104,27 @@ def _submit(args: tuple[str, ...], failure: type[Error]) -> tuple[str, str]:
         except BaseException:
             process.kill()
             raise
+        warn_of_rejections(err)
         if process.wait() != 0:
             raise error_of(process.returncode, err, failure)
         stdout.seek(0)
         return stdout.read().decode(errors="replace"), err
 
 
+@contextmanager
+def _stderr_file() -> Iterator[IO[bytes]]:
+    """Provides a file for a command's standard error, and passes its announcements on at the end."""
+    with tempfile.TemporaryFile() as stderr:
+        try:
+            yield stderr
+        finally:
+            stderr.seek(0)
+            warn_of_rejections(stderr.read().decode(errors="replace"))
+
+
 def lines(*args: str) -> Generator[str, None, None]:
     """Yields the lines of a command's standard output as they come. Closing the generator kills the command."""
-    with tempfile.TemporaryFile() as stderr, _start(args, stderr) as process:
+    with _stderr_file() as stderr, _start(args, stderr) as process:
         try:
             for line in process.stdout or ():
                 yield line.decode(errors="replace")
@@ -125,7 +139,7 @@ def lines(*args: str) -> Generator[str, None, None]:
 @contextmanager
 def meanwhile(*args: str) -> Iterator[None]:
     """Runs a command during the context, and ignores its outcome. It waits for the command, unless the body raises."""
-    with _start(args, subprocess.DEVNULL) as process:
+    with _stderr_file() as stderr, _start(args, stderr) as process:
         try:
             yield
             process.communicate()

@@ -3,8 +3,8 @@
 import json
 import re
 
-from .._base.errors import BY_EXIT_CODE, Error, NotFinite
-from .._format.contract import CODE_NOT_FINITE, CODE_ROUTINE, RECORD_SEPARATOR, Message
+from .._base.errors import BY_EXIT_CODE, Error, NotFinite, warn
+from .._format.contract import CODE_NOT_FINITE, CODE_REJECTED, CODE_ROUTINE, RECORD_SEPARATOR, Message
 
 _BY_CODE: dict[str | None, type[Error]] = {CODE_NOT_FINITE: NotFinite}
 
@@ -41,6 +41,13 @@ def split(stderr: str) -> tuple[str, list[Message]]:
     return "".join(plain), messages
 
 
+def warn_of_rejections(stderr: str) -> None:
+    """Passes on the results of earlier jobs that a check has rejected, which meshctl announces only once."""
+    for message in split(stderr)[1]:
+        if message["code"] == CODE_REJECTED:
+            warn(message["text"])
+
+
 def exception(exit_code: int, code: str | None, text: str, failure: type[Error] = Error) -> Error:
     """Returns the exception for a code, or else for an exit code, or else failure."""
     kind = _BY_CODE.get(code) or BY_EXIT_CODE.get(exit_code, failure)
@@ -52,7 +59,7 @@ def error_of(exit_code: int, stderr: str, failure: type[Error]) -> Error:
     plain, messages = split(stderr)
     unknown = Message(is_error=True, code="", text="", hint="")
     error = next((x for x in reversed(messages) if x["is_error"]), unknown)
-    notices = [x["text"] for x in messages if not x["is_error"] and x["code"] != CODE_ROUTINE]
+    notices = [x["text"] for x in messages if not x["is_error"] and x["code"] not in (CODE_ROUTINE, CODE_REJECTED)]
     hint = f"  try: {advice(error['hint'])}" if error["hint"] else ""
     text = "\n".join(filter(None, [error["text"], *plain.splitlines(), *notices, hint]))
     return exception(exit_code, error["code"], text or f"meshctl exited with {exit_code}", failure)

@@ -7,6 +7,7 @@ const (
 	CodeRoutine       = "routine"        // a notice that explains no error
 	CodeLeftoverFiles = "leftover_files" // earlier files of the output directory have moved to a subdirectory
 	CodeHubFailed     = "hub_failed"     // weights are uploaded, because the gateway cannot fetch them
+	CodeRejected      = "rejected"       // a check has rejected a result of an earlier job
 	CodeProgress      = "progress"       // the text has a phase, the bytes that are done and their total
 	CodeNotDurable    = "not_durable"    // the tensor service can run only as a chain of jobs
 )

@@ -17,6 +17,7 @@ const (
 	Routine       = contract.CodeRoutine
 	LeftoverFiles = contract.CodeLeftoverFiles
 	HubFailed     = contract.CodeHubFailed
+	Rejected      = contract.CodeRejected
 	Progress      = contract.CodeProgress
 	NotDurable    = contract.CodeNotDurable
 )
