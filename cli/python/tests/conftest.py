@@ -85,6 +85,7 @@ def shared_mesh(tmp_path_factory):
     if not os.environ.get("IDLEMESH_MESHCTL"):
         os.environ["IDLEMESH_MESHCTL"] = str(build_meshctl(tmp_path_factory.mktemp("bin")))
     os.environ.setdefault("IDLEMESH_TEST_CODE_CACHE", str(tmp_path_factory.mktemp("machine-code")))
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
     os.environ["IDLEMESH_CACHE"] = str(tmp_path_factory.mktemp("cache"))
     with tenant_of(Mesh(tmp_path_factory.mktemp("mesh"))) as mesh:
         mesh.create_with_provider()

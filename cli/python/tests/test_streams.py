@@ -8,6 +8,7 @@ from pathlib import Path
 import idlemesh
 import pytest
 import torch
+from idlemesh._training import saved_tensors
 from processes import Mesh, in_home, tenant_of, until
 from torch import nn
 
@@ -87,6 +88,31 @@ def test_stream_that_pauses_after_its_first_part_equals_one_job(shared_mesh, mon
     whole, want = without_a_stream(shared_mesh, 6)
     assert run.id == paused.id and run.metrics == whole.metrics and followed == whole.losses
     assert_same(state, want)
+
+
+def test_validation_tensors_of_erased_parts_outlive_their_process(shared_mesh, monkeypatch, tmp_path):
+    monkeypatch.setattr("idlemesh._training.stream._FIRST_BYTES", 1)  # Each batch then ends a part.
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    count = torch.zeros(2)
+
+    def step(x):
+        count.add_(x)
+
+    batches = [torch.ones(2)]
+    options = {"validate": lambda x: {"y": count * x}, "validation": batches, "epochs": 3, "compare": False}
+    streamed = idlemesh.loop(step, batches, state={"count": count}, stream=True, max_total=1, **options)
+    for _ in streamed.follow():
+        pass
+    parts = set(saved_tensors.directory(streamed.id).parent.iterdir())
+    assert any(not idlemesh.Job(part.name).status().get("labels") for part in parts)
+
+    picked_up = idlemesh.Run(streamed.id, state={"count": torch.zeros(2)})
+    for _ in range(2):
+        picked_up.load()
+        assert {epoch: x.tolist() for epoch, (x,) in picked_up.tensors["val_y"].items()} == {
+            n: [n, n] for n in (1, 2, 3)
+        }
+        assert not any(part.exists() for part in parts)
 
 
 @pytest.mark.campaign("pytorch")

@@ -18,6 +18,7 @@ from .._compile.replay import WHOLE
 from .._format.contract import TENSORS_FILE
 from .._format.metrics import VALIDATION_PREFIX, parse_line
 from .._format.tensors import SampleTensor, read_tensors
+from . import saved_tensors
 
 
 class Returned:
@@ -56,19 +57,17 @@ class Returned:
         return metrics | tensors
 
 
-def download_tensors(job: str, outputs: int) -> list[SampleTensor]:
-    with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
-        root = download(Job(job).status(), Path(temporary), TENSORS_FILE)
-        samples = len((root / "stdout").read_bytes().splitlines()) if (root / "stdout").exists() else 0
-        return list(read_tensors(root, samples, outputs))
+def _read(root: Path, outputs: int) -> list[SampleTensor]:
+    samples = len((root / "stdout").read_bytes().splitlines()) if (root / "stdout").exists() else 0
+    return list(read_tensors(root, samples, outputs))
 
 
 def tensors_of(
-    checkpoint: Checkpoint, known: Mapping[str, Sequence[SampleTensor]]
+    checkpoint: Checkpoint, known: dict[str, list[SampleTensor]]
 ) -> dict[str, dict[int, list[torch.Tensor]]]:
     """Returns the tensors of each complete validation, by name and epoch.
 
-    known has the tensors that were downloaded already, by the ID of their job.
+    known gets the tensors that were saved on the disk, by the ID of their job, and has them after the files are gone.
     """
     kinds = checkpoint.header.tensors
     if not kinds or not checkpoint.job:
@@ -88,19 +87,25 @@ def tensors_of(
             if sample in own:
                 found[name].setdefault(own[sample], []).append(torch.from_numpy(array).to(getattr(torch, dtype)))
     if erased:
-        warn(f"the validation's tensors up to epoch {max(erased)} are no longer all on the mesh")
+        warn(f"the validation's tensors up to epoch {max(erased)} are no longer all on the mesh or on this machine")
     lost |= erased
     if checkpoint.position.evaluating is not None and len(checkpoint.lines) - 1 in epochs:
         lost.add(epochs[len(checkpoint.lines) - 1])
     return {name: {epoch: x for epoch, x in own.items() if epoch not in lost} for name, own in found.items()}
 
 
-def _of_job(job: str, outputs: int, known: Mapping[str, Sequence[SampleTensor]]) -> Sequence[SampleTensor] | None:
+def _of_job(job: str, outputs: int, known: dict[str, list[SampleTensor]]) -> list[SampleTensor] | None:
     """Returns the validation tensors of one job, or None if the job's outputs are gone."""
+    if job not in known and saved_tensors.directory(job).exists():
+        known[job] = _read(saved_tensors.directory(job), outputs)
     if job in known:
         return known[job]
     try:
-        return download_tensors(job, outputs) if Job(job).status().get("labels") else None
+        status = Job(job).status()
+        if not status.get("labels"):
+            return None
+        with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
+            return _read(download(status, Path(temporary), TENSORS_FILE), outputs)
     except NotFound:
         return None
 

@@ -383,6 +383,7 @@ class Run(Job):
         """
         check_torch()
         from .._checkpoint import legacy
+        from . import saved_tensors
 
         if status is not None and which is None and legacy.is_without_journal(status):
             job = status["job"]
@@ -393,6 +394,8 @@ class Run(Job):
             checkpoint = self._checkpoint(which, status, is_whole=True)
             job = checkpoint.job
             self._load_checkpoint(checkpoint)
+            if which is None and status is not None and has_finished(status) and not is_paused(status):
+                saved_tensors.discard(span.job for span in checkpoint.spans)
         self.losses = self.metrics.get("loss", [])
         self.validation_losses = self.metrics.get(VALIDATION_PREFIX + "loss", [])
         if status is None or not status.get("no_retention") or status["ended"] is None:

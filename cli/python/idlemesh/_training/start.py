@@ -73,7 +73,7 @@ def _start_stream(loop: Loop, run: Run) -> Run:
     """Submits the first part of a loop, or continues the paused run that the loop resumes."""
     limits = check_options(loop)
     preparation, status = _begin(loop)
-    stream = Stream(preparation, limits, run._tensors_by_job)
+    stream = Stream(preparation, limits)
     if status is not None and is_paused(status) and not loop.dry_run:
         stream.continue_after(status)
     else:

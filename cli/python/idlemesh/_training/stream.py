@@ -21,11 +21,10 @@ from .._checkpoint.download import state_files
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus, Quote
 from .._client.parts import PART_LABEL, RUN_LABEL, Part, has_finished, part_of
-from .._format.tensors import SampleTensor
+from . import saved_tensors
 from .epochs import Schedule
 from .job_files import TrainingJob
 from .preparation import Preparation
-from .results import download_tensors
 from .submission import compiling_runner, quote_job, submit_job, warn_of_quote
 
 # A part ends at a size, or after a time of preparation. Both start small so that training begins soon, and double with
@@ -44,13 +43,12 @@ _DISK_SHARE = 4
 class Stream:
     """The part of a streamed run's data that has yet to be submitted. The loader runs only within the methods."""
 
-    def __init__(self, preparation: Preparation, limits: Quote, tensors: dict[str, list[SampleTensor]]) -> None:
-        """The dict tensors gets each part's validation tensors, by the part's ID, before the part is erased."""
+    def __init__(self, preparation: Preparation, limits: Quote) -> None:
         self.run = ""
         """The run's ID."""
         self.preparation = preparation
         loop = self._loop = preparation.loop
-        self._limits, self._tensors = limits, tensors
+        self._limits = limits
         self._budget = loop.options.get("max_total") or (limits.max_total or 0) * loop.devices
         self._skipped = count_lines(preparation.lines, "train")
         self._number = 0  # This is the number of the next part.
@@ -85,9 +83,6 @@ class Stream:
         part: Any = part_of(status)
         self.run = (status.get("labels") or {}).get(RUN_LABEL, status["job"])
         self._number = part.number + 1
-        if part.previous:
-            with suppress(Error):  # The lost process may have erased that part already.
-                self._save_tensors(part.previous)
 
     def prepare(self, deadline: float = math.inf) -> None:
         """Writes and uploads the next part, if there is one. It may return early at a deadline of time.monotonic."""
@@ -112,7 +107,8 @@ class Stream:
         if seconds >= (self._limits.timeout or math.inf):
             raise TimedOut(f"{self.run} has reached its timeout of {self._limits.timeout:g} s")
         job, newest = self._fill(), status["job"]
-        self._save_tensors(newest)
+        with suppress(OSError):  # The part is not erased until its tensors have been saved.
+            self._save_tensors(newest)
         if not self.preparation.has_passed(newest):  # A submission that has failed can be repeated.
             lines = meshctl.run("job", "logs", "--", newest)[0].splitlines()
             self.preparation.pass_job(newest, lines, state_files(status))
@@ -125,7 +121,7 @@ class Stream:
 
     def _save_tensors(self, job: str) -> None:
         if self._schedule.returned.tensors:
-            self._tensors[job] = download_tensors(job, len(self._schedule.returned.tensors))
+            saved_tensors.save(job)
 
     def end(self, status: JobStatus) -> None:
         """Drops everything that a run no longer needs once its newest part has ended it."""
@@ -208,7 +204,8 @@ class Stream:
     def _erase(self, parts: list[str]) -> None:
         """Erases parts that a later one has replaced.
 
-        A part stays until a later call if it has a kept checkpoint, or if erasing it would end its pending check.
+        A part stays until a later call if it has a kept checkpoint, if erasing it would end its pending check, or if
+        its validation tensors cannot be saved.
         """
         pending = dict.fromkeys(self._obsolete + parts)
         keeping = {place.job for place in self.preparation.kept.values()}
@@ -219,8 +216,9 @@ class Stream:
                 if len(self._obsolete) < most and erasure_ends_check(part):
                     self._obsolete.append(part)
                 else:
+                    self._save_tensors(part)
                     meshctl.run("job", "erase", "--", part)
-            except Error:
+            except Error, OSError:
                 self._obsolete.append(part)
 
     def _extrapolate(self, first: Quote) -> Quote:
