@@ -191,16 +191,14 @@ func (f File) input(name string, public bool) client.Input {
 
 func (f File) open() (io.ReadCloser, error) { return os.Open(f.Path) }
 
+// looksUnchanged is a quick guess, by which models are grouped. It never decides what a job gets.
 func (f File) looksUnchanged() bool {
 	info, err := os.Stat(f.Path)
 	return err == nil && info.Size() == f.Size && info.ModTime().UnixNano() == f.Modified
 }
 
-// checkUnchanged hashes the file again only if its size or modification time has changed.
+// checkUnchanged hashes the file again, because a copy or a write through a mapping can keep its size and its time.
 func (f File) checkUnchanged(ctx context.Context) error {
-	if f.looksUnchanged() {
-		return nil
-	}
 	now, err := hashFile(ctx, f.Path, func(string, int64, int64) {})
 	if err == nil && now.Hash != f.Hash {
 		err = fmt.Errorf("%s has changed since it was added", f.Path)
