@@ -166,6 +166,9 @@ func (t commands) nodeRun(c *cli.Context) error {
 			return err
 		}
 	}
+	if cfg.Workers.Private, err = localnode.RootHome(c); err != nil { // It has the keys for every mesh.
+		return err
+	}
 	m, ok, err := localnode.JoinedMesh(dir)
 	switch {
 	case err != nil:

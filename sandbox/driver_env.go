@@ -49,3 +49,14 @@ func driverEnv() []string {
 	}
 	return env
 }
+
+// privateDirs returns the value of frame.Setup.Private.
+func (c Config) privateDirs() string {
+	home, _ := os.UserHomeDir()
+	// The home of a system's account can be a directory that drivers need.
+	top, _, _ := strings.Cut(strings.TrimPrefix(home, "/"), "/")
+	if filepath.Clean(home) == "/tmp" || slices.Contains([]string{"", "usr", "bin", "dev"}, top) {
+		home = ""
+	}
+	return c.Private + "\x00" + home + "\x00"
+}

@@ -112,6 +112,7 @@ func (p *Pool) launch(ctx context.Context, devices []*Device, s frame.Setup) (*w
 	stop := context.AfterFunc(ctx, func() { w.end(ctx.Err()) })
 	s.Device, s.VRAM, s.Memory = "cpu", p.cfg.VRAM, p.cfg.Memory
 	s.Lockstep = p.cfg.Lockstep
+	s.Private = p.cfg.privateDirs()
 	p.configure(w, &s)
 	for i, d := range devices {
 		if i == 0 {

@@ -2,6 +2,7 @@ package localnode
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,6 +67,7 @@ type Running struct {
 // cancelling ctx has no effect, and the node runs until Stop is called.
 func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c node.Config) (*Running, error) {
 	c.Dir, c.Version = s.base, Version().Version
+	c.Workers.Private = cmp.Or(c.Workers.Private, filepath.Dir(s.base))
 	if c.Workers.Release == nil {
 		c.Workers.Release = bundled.Release(c.Dir, false)
 	}

@@ -39,6 +39,8 @@ type Setup struct {
 	Background bool `cbor:"25,keyasint,omitempty"`
 	// Isolate is for how many milliseconds the worker runs each command alone, and names its kernel in a Kernel frame.
 	Isolate uint32 `cbor:"26,keyasint,omitempty"`
+	// Private names the directories that even a worker with a GPU driver must not read. Each name ends with a NUL.
+	Private string `cbor:"27,keyasint,omitempty"`
 }
 
 // A Hello describes a worker and its device. The agent never opens a device itself, so it relies on the Hello to

@@ -37,6 +37,8 @@ type permissions struct {
 	dir    string // directory that the worker may read; empty means none
 	writes bool   // the worker may also create files in dir
 	driver bool   // a GPU driver needs to open files and make arbitrary system calls
+	// A worker with a driver loses the files in the private directories, and keeps the others.
+	private []string
 	// If denied is not nil, it receives the system calls that are refused, where the system can tell.
 	denied *callLog
 }

@@ -20,8 +20,15 @@ type osConfinement struct{}
 func (osConfinement) apply(n permissions) (missing []string, err error) {
 	if !hasLandlock() || n.driver {
 		missing = append(missing, landlocked)
-	} else if err := applyLandlock(n); err != nil {
-		return nil, fmt.Errorf("landlock: %w", err)
+	}
+	restrict := applyLandlock
+	if n.driver {
+		restrict = hidePrivateDirs
+	}
+	if hasLandlock() {
+		if err := restrict(n); err != nil {
+			return nil, fmt.Errorf("landlock: %w", err)
+		}
 	}
 	if !hasSeccompFilters() {
 		return append(missing, seccomp), nil
