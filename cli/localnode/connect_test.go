@@ -16,6 +16,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
 )
 
 func newUser(t *testing.T) User {
@@ -58,6 +59,22 @@ func TestEmbeddedNodePersistsAcrossRuns(t *testing.T) {
 	}
 	if ids[0] != ids[1] || ids[0] == (record.NodeID{}) {
 		t.Errorf("nodes are %s and %s", ids[0].Short(), ids[1].Short())
+	}
+}
+
+func TestEmbeddedNodeRefusesOtherHomes(t *testing.T) {
+	u, other := newUser(t), newUser(t)
+	err := u.embedded(t.Context(), func(ctx context.Context, cl *client.Client) error {
+		h, _ := FindHolder(EmbeddedBase(u.Home))
+		cfg := client.Config{Addrs: map[record.NodeID]string{h.Node: h.Addr}}
+		_, err := other.Through(ctx, cl.Mesh(), cfg, func(ctx context.Context, stranger *client.Client) error {
+			_, err := stranger.Balance(ctx, u.Key.ID())
+			return err
+		})
+		return err
+	})
+	if !wire.Is(err, wire.Denied) {
+		t.Errorf("another home reads the owner's balance: got %v, want Denied", err)
 	}
 }
 

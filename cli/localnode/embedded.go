@@ -111,6 +111,7 @@ func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background 
 		return nil, err
 	}
 	c.Operator = u.Key.ID()
+	c.Closed = true // Any user of this machine can reach the node, and could otherwise bid for the owner's jobs.
 	c.Suspended = foregroundJobs(u.Home)
 	useAllGPUs(ctx, &c)
 	r, err := Run(ctx, s, key, m, c)

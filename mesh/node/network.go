@@ -59,8 +59,8 @@ func (n *Node) connect() (err error) {
 		return wire.RolesIn(m, id)
 	}
 	n.mux.Asked, n.mux.Self, n.mux.Refused = n.touch, n.ID(), n.cfg.Network.Refused
-	if n.mesh.Value.Params.Team {
-		gate := &teamGate{n: n, keepers: wire.KeepersOf(n.mesh.Value, n.picker, n.ID())}
+	if n.mesh.Value.Params.Team || n.cfg.Closed {
+		gate := &memberGate{n: n, keepers: wire.KeepersOf(n.mesh.Value, n.picker, n.ID())}
 		n.mux.CheckMember = gate.check
 	}
 	n.author = author.New(n.key, n.picker, n.mesh.Value)

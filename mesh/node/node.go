@@ -101,6 +101,8 @@ type Config struct {
 	Patience time.Duration
 	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
 	SingleNode bool
+	// Closed makes the Operator and the keys in the mesh file the only members, as a team admits only its own.
+	Closed bool
 	// Suspended lists jobs from an earlier process whose tasks must not start until someone watches the job.
 	Suspended []record.Ref
 	// Quota and MinQuota limit the bytes that a gateway stores per account. See gateway.Config.

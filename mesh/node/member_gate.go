@@ -16,8 +16,9 @@ const (
 	admissionTimeout = time.Second
 )
 
-// A teamGate keeps a team's node from answering those who are not members. It is safe for concurrent use.
-type teamGate struct {
+// A memberGate keeps the node of a team or of a closed mesh from answering those who are not members. It is safe for
+// concurrent use.
+type memberGate struct {
 	n       *Node
 	keepers *wire.Keepers
 	until   sync.Map // for each member, the time until which the keepers' word holds
@@ -25,11 +26,14 @@ type teamGate struct {
 
 // check returns a Denied error unless the caller is a member. A node's operator and the keys in the mesh file need no
 // ledger, because the keepers must reach each other before there is one.
-func (g *teamGate) check(ctx context.Context, c wire.Caller) error {
+func (g *memberGate) check(ctx context.Context, c wire.Caller) error {
 	m := g.n.current()
 	_, isWitness := m.Witness(c.ID)
 	if c.Roles&(wire.Gateway|wire.Keeper|wire.Operator) != 0 || isWitness || c.ID == m.Mint.ID() {
 		return nil
+	}
+	if g.n.cfg.Closed {
+		return wire.Refuse(wire.Denied, "this node is in single-node mode, and serves only the keys of its own home")
 	}
 	if g.n.ledger != nil {
 		if admitted, _ := g.n.ledger.Admitted(c.ID); admitted { // Otherwise this replica may be behind or damaged.
