@@ -94,8 +94,9 @@ type hourView struct {
 
 func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	p, err := d.readDraft(r.Form)
-	version := cmp.Or(r.FormValue("version"), p.version) // An estimate without scripts shows the earlier form again.
-	if err != nil {                                      // ignore the error here, because the page's estimate section displays it
+	// An estimate without scripts shows the earlier form again.
+	version := cmp.Or(r.FormValue("version"), p.version)
+	if err != nil { // ignore the error here, because the page's estimate section displays it
 		p, err = d.readDraft(nil)
 		version = p.version
 	}

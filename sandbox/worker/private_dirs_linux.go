@@ -10,12 +10,14 @@ import (
 	abi "github.com/landlock-lsm/go-landlock/landlock/syscall"
 )
 
-// No list of the files that a GPU driver opens holds for all of its versions. A worker with a driver therefore keeps all
-// files but those in the private directories, which hold the keys. Landlock only grants access, so its rules name
+// No list of the files that a GPU driver opens holds for all of its versions. A worker with a driver therefore keeps
+// all files but those in the private directories, which hold the keys. Landlock only grants access, so its rules name
 // everything beside the paths to those directories.
 
 // driverCaches are the directories in XDG_CACHE_HOME in which OpenCL drivers keep compiled kernels.
-var driverCaches = []string{"pocl", "mesa_shader_cache", "mesa_shader_cache_db", "neo_compiler_cache", "comgr", "nvidia"}
+var driverCaches = []string{
+	"pocl", "mesa_shader_cache", "mesa_shader_cache_db", "neo_compiler_cache", "comgr", "nvidia",
+}
 
 // hidePrivateDirs denies every thread the files in n.private, except for n.dir and the driver's libraries and caches.
 func hidePrivateDirs(n permissions) error {
@@ -61,7 +63,7 @@ func resolve(paths []string) (resolved []string) {
 	return resolved
 }
 
-// without returns directories and files that cover the given paths, apart from the private directories at or below them.
+// without returns directories and files that cover the paths, apart from the private directories at or below them.
 func without(private, paths []string) (dirs, files []string) {
 	for len(paths) > 0 {
 		path := paths[0]

@@ -17,7 +17,8 @@ func TestDriverWorkerCannotReadPrivateDirs(t *testing.T) {
 		"user/lib/driver": true, "user/.cache/pocl/kernel": true,
 	}
 	if dir := os.Getenv(variable); dir != "" {
-		allowed := permissions{driver: true, dir: dir + "/data/home/node/own", private: []string{dir + "/user", dir + "/link"}}
+		private := []string{dir + "/user", dir + "/link"}
+		allowed := permissions{driver: true, dir: dir + "/data/home/node/own", private: private}
 		if _, err := (osConfinement{}).apply(allowed); err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +46,9 @@ func TestDriverWorkerCannotReadPrivateDirs(t *testing.T) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	cmd.Env = []string{variable + "=" + dir, "XDG_CACHE_HOME=" + dir + "/user/.cache", "LD_LIBRARY_PATH=" + dir + "/user/lib"}
+	cmd.Env = []string{
+		variable + "=" + dir, "XDG_CACHE_HOME=" + dir + "/user/.cache", "LD_LIBRARY_PATH=" + dir + "/user/lib",
+	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 // The local key identifies the home's owner to a server on loopback, where the system cannot. It stands for the zero
-// Key, so it has no limits and sees the owner's files and batches. Unlike the other keys, it is stored as it is, so that
-// the owner's programs can read it.
+// Key, so it has no limits and sees the owner's files and batches. Unlike the other keys, it is stored as it is, so
+// that the owner's programs can read it.
 
 // LocalFile returns the path of the file that holds the local key.
 func (s Store) LocalFile() string { return filepath.Join(string(s), "local.key") }
