@@ -83,7 +83,7 @@ func (t Commands) showMirror(c *cli.Context, v mirrorView) error {
 }
 
 // The anonymously method passes the callback a client with a throwaway key, because reading the public ledger should
-// not identify the reader. In single-node mode the client has the user's own key.
+// not identify the reader. A team and single-node mode answer only members, so there the client has the user's key.
 func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
@@ -93,7 +93,7 @@ func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src 
 	if err != nil {
 		return err
 	}
-	if !joined {
+	if !joined || m.Value.Params.Team {
 		return localnode.Connect(c, t.Terminal,
 			func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 	}

@@ -118,7 +118,8 @@ func (m team) wantInLedger() (job string) {
 func (m team) lookAround(job string) {
 	for party, lines := range map[string]string{
 		tenant: "submit hello --dry-run; submit hello; job ls; job get JOB -o wide; job explain JOB; job check JOB; " +
-			"market offers; market audit JOB; account show; mesh show; ledger query; ledger verify; node status",
+			"market offers; market audit JOB; account show; mesh show; ledger query; ledger verify; node status; " +
+			"ledger mirror copy",
 		provider: "node status -o wide; node explain; node pause; node status; node resume; setup --no-input",
 		gateway:  "mesh status; mesh invitation ls",
 	} {
