@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,9 +19,9 @@ const featuresTimeout = 5 * time.Second
 
 var errLacksFeature = errors.New("a node lacks the feature")
 
-// mayKeepWholeLogs reports whether a job should have record.FeatureWholeLogs. All gateways must know the feature,
-// because one that cut the log in a check would reject an honest result. All providers must too, so that the job loses
-// none of them. A transcript rules it out, because any keeper may replay that.
+// mayKeepWholeLogs reports whether a job should have record.FeatureWholeLogs. The gateways that answer must know
+// the feature, because one that cut the log in a check would dispute an honest result. Their providers must too, so
+// that the job loses none of them. A transcript rules it out, because any keeper may replay that.
 func (c *Client) mayKeepWholeLogs(ctx context.Context, r Request) bool {
 	if r.Record || r.Audit == record.AuditAny || !sniff.Logs(r.Module) {
 		return false
@@ -29,18 +31,19 @@ func (c *Client) mayKeepWholeLogs(ctx context.Context, r Request) bool {
 	if level, err := c.Level(ctx); err != nil || level < record.LevelCommerce {
 		return false
 	}
+	var isKnown atomic.Bool
 	asking, ctx := errgroup.WithContext(ctx)
-	for _, id := range c.gateways() {
+	for _, id := range slices.DeleteFunc(c.gateways(), c.picker.Down) {
 		asking.Go(func() error {
-			if c.picker.Down(id) {
-				return errLacksFeature
-			}
 			shared, err := wire.Call(ctx, c.endpoint, id, wire.SharedFeatures, wire.Ack{})
-			if err == nil && shared&record.FeatureWholeLogs == 0 {
+			if wire.IsUnknownRPC(err) || err == nil && shared&record.FeatureWholeLogs == 0 {
 				return errLacksFeature
 			}
-			return err
+			if err == nil {
+				isKnown.Store(true)
+			}
+			return nil
 		})
 	}
-	return asking.Wait() == nil
+	return asking.Wait() == nil && isKnown.Load()
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -52,4 +53,26 @@ func TestLogsAndMetricsAreKeptWholeOrEndTheTask(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLogIsKeptWholeWhileAGatewayIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lines = 12_000
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		cl := m.FundedClient()
+		for _, gateway := range []*meshtest.Node{m.Gate, m.Keepers[0]} {
+			if gateway.Key.ID() != cl.Gateway() {
+				gateway.Stop()
+			}
+		}
+		time.Sleep(time.Second)
+		job := submit(t, cl, client.Request{Module: meshtest.Logger(lines, 1, 1), MaxPrice: meshtest.Price})
+		_, settled := follow(t, cl, job)
+		manifest := orFatal(cl.Manifest(t.Context(), settled.Receipt.Value))(t)
+		var log bytes.Buffer
+		must(t, cl.Read(t.Context(), manifest.Log, 0, &log, nil))
+		if got := bytes.Count(log.Bytes(), []byte("x")); got != lines {
+			t.Errorf("the log has %d of %d lines", got, lines)
+		}
+	})
 }
