@@ -52,7 +52,11 @@ func (d *Options) applyEncodings() error {
 // convert returns a file's text in UTF-8, and closes the file.
 func convert(f io.ReadCloser, e encoding.Encoding) ([]byte, error) {
 	defer f.Close()
-	return term.ReadAll(textfile.NewReader(f, e), maxPiped)
+	data, err := term.ReadAll(f, maxPiped)
+	if err != nil {
+		return nil, err
+	}
+	return textfile.Decode(data, e)
 }
 
 // A convertedDir has a directory's texts in UTF-8, and its other files as they are.

@@ -21,20 +21,35 @@ import (
 const bufferSize = 64 << 10
 
 var (
-	// ErrEncoding is the error for bytes that are not UTF-8.
-	ErrEncoding = errors.New("the text is not UTF-8; save it as that, or name its encoding with --encoding")
+	// ErrEncoding is the error for bytes that are invalid in the text's encoding.
+	ErrEncoding = errors.New("the text is not UTF-8; save it as that, or name its true encoding with --encoding")
 	// ErrBinary is the error for a zero byte, which no text has.
 	ErrBinary = errors.New("this is not text; unpack it if it is compressed, or name its encoding with --encoding")
 )
 
 // NewReader returns a text without its byte order mark, and with a line feed for each line end. The encoding applies if
-// there is no such mark. If it is nil, the bytes pass unchanged, and the caller must check that they are UTF-8.
+// there is no such mark, and nil means UTF-8. The caller must check that the result is UTF-8, because bytes that are
+// invalid in the text's encoding stay invalid.
 func NewReader(r io.Reader, e encoding.Encoding) io.Reader {
+	buffered := bufio.NewReaderSize(r, bufferSize)
 	var fallback transform.Transformer = transform.Nop
 	if e != nil {
 		fallback = e.NewDecoder()
 	}
-	return &lineFeedReader{from: transform.NewReader(bufio.NewReaderSize(r, bufferSize), unicode.BOMOverride(fallback))}
+	decoder := unicode.BOMOverride(fallback)
+	// The marks of UTF-16 start with 0xFE or 0xFF. A text in UTF-8 may have replacement characters of its own.
+	if first, _ := buffered.Peek(1); e != nil || bytes.Compare(first, []byte{0xfe}) >= 0 {
+		decoder = transform.Chain(decoder, spoiler{})
+	}
+	return &lineFeedReader{from: transform.NewReader(buffered, decoder)}
+}
+
+// A spoiler turns the replacement characters that a decoder has written into invalid UTF-8, because the decoders of
+// x/text cannot be told to fail.
+type spoiler struct{ transform.NopResetter }
+
+func (spoiler) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	return transform.Nop.Transform(dst, bytes.ReplaceAll(src, []byte("\ufffd"), []byte("\xff\xff\xff")), atEOF)
 }
 
 // Decode returns a whole text as NewReader does. Its error names the first line that is not UTF-8.

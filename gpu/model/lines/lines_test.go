@@ -23,7 +23,7 @@ func TestEach(t *testing.T) {
 		"1234567890":                     "line 1 has 8 bytes or more; shorten it",
 		"a\r\n\r\ncaf\xe9":               "a|line 3: " + textfile.ErrEncoding.Error(),
 		"a\nb\x00":                       "a|line 2: " + textfile.ErrBinary.Error(),
-		"\xff\xfea\x00b":                 "a\ufffd|",
+		"\xff\xfea\x00b":                 "line 1: " + textfile.ErrEncoding.Error(),
 	} {
 		for _, r := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
 			got := ""
