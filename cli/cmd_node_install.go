@@ -193,14 +193,14 @@ func (t commands) serviceEnv() (env []string) {
 	for _, name := range []string{
 		"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy",
 		"LD_LIBRARY_PATH", "OCL_ICD_VENDORS", "OCL_ICD_FILENAMES", "RUSTICL_ENABLE", "HSA_OVERRIDE_GFX_VERSION",
-		"CUDA_PATH", "CUDA_CACHE_MAXSIZE", "CUDA_MODULE_LOADING",
+		"CUDA_PATH", "CUDA_CACHE_MAXSIZE", "CUDA_MODULE_LOADING", "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER",
 	} {
-		switch value := os.Getenv(name); {
+		switch value, isSet := os.LookupEnv(name); {
 		case strings.EqualFold(name, "https_proxy") && strings.Contains(value, "@"):
 			t.State("warning",
 				name+" contains a password and was left out, because other users can read a service definition (see "+
 					"docs/node-service.md for how to add it)")
-		case value != "":
+		case value != "" || isSet && name == "CUDA_VISIBLE_DEVICES": // An empty list hides every GPU.
 			env = append(env, name+"="+value)
 		}
 	}

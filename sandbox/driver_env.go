@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// These environment variables locate the GPU drivers and their kernel caches. Those that hide or reorder CUDA GPUs are
-// left out, so that a worker numbers the GPUs in the same way as the NVML sensors.
+// These environment variables locate the GPU drivers and their kernel caches, and select the GPUs.
 var (
 	driverPaths     = []string{"LD_LIBRARY_PATH", "CUDA_CACHE_PATH", "CUDA_PATH", "OCL_ICD_VENDORS", "POCL_CACHE_DIR"}
 	driverLibraries = []string{"OCL_ICD_FILENAMES"}
 	driverOptions   = []string{"CUDA_CACHE_MAXSIZE", "CUDA_MODULE_LOADING", "RUSTICL_ENABLE", "HSA_OVERRIDE_GFX_VERSION"}
+	driverDevices   = []string{"CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER"}
 )
 
 // driverEnv returns a worker's environment.
@@ -31,6 +31,11 @@ func driverEnv() []string {
 			value = strings.Join(list, string(filepath.ListSeparator))
 		}
 		if value != "" {
+			env = append(env, name+"="+value)
+		}
+	}
+	for _, name := range driverDevices {
+		if value, isSet := os.LookupEnv(name); isSet { // An empty list hides every GPU.
 			env = append(env, name+"="+value)
 		}
 	}

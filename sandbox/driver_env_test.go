@@ -14,7 +14,7 @@ func TestWorkerGetsOnlySafeDriverVariables(t *testing.T) {
 		"OCL_ICD_FILENAMES":        {"libocl.so:./evil.so::/opt/libamd.so", "libocl.so:/opt/libamd.so"},
 		"LD_LIBRARY_PATH":          {"lib:/opt/rocm/lib:", "/opt/rocm/lib"},
 		"CUDA_PATH":                {"cuda", ""},
-		"CUDA_VISIBLE_DEVICES":     {"1", ""},
+		"CUDA_VISIBLE_DEVICES":     {"1", "1"},
 		"PATH":                     {".:/home/me/bin", "/usr/bin:/bin"},
 		"GODEBUG":                  {"gctrace=1,cpu.avx512f=off", "cpu.avx512f=off"},
 	} {
