@@ -150,10 +150,11 @@ func (t Commands) restore(c *cli.Context, from, home, base string, m localnode.S
 	if err := ledger.Restore(nil, from, to, time.Now(), retire); err != nil {
 		return fmt.Errorf("ledger restore: %w", err)
 	}
-	if err := storeMembers(home, m, chain); err != nil {
-		t.State("warning", fmt.Sprintf("cannot restore the members: %v; copy the latest mesh.members into this home", err))
-	}
 	t.warnOfWitnesses(m)
+	if err := storeMembers(home, m, chain); err != nil {
+		return fmt.Errorf("ledger restore: the ledger is restored, but not the members: %w; "+
+			"copy the latest mesh.members into this home", err)
+	}
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
 }
 
