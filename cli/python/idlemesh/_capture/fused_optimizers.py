@@ -116,7 +116,7 @@ class FusedOptimizer:
         buckets: dict[tuple[int, int], list[int]] = defaultdict(list)
         for index, parameter in enumerate(self.parameters):
             if parameter.grad is not None:
-                buckets[numbers[index], self.counts[index] * self.is_adam].append(index)
+                buckets[numbers[index], int(self.counts[index]) * self.is_adam].append(index)
         return tuple(Bucket(group, tuple(own), self._method(groups[group])) for (group, _), own in buckets.items())
 
     def fits(self, plan: tuple[Bucket, ...]) -> bool:

@@ -4,7 +4,7 @@ Usage: reference.py DIRECTORY…, each with *.jinja files
 """
 import json
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from jinja2 import TemplateError
@@ -51,7 +51,7 @@ CASES = [
 
 
 def main():
-    now = datetime(2025, 3, 4, 15, 6, 7, tzinfo=timezone.utc)
+    now = datetime(2025, 3, 4, 15, 6, 7, tzinfo=UTC)
     for path in sorted(p for directory in sys.argv[1:] for p in Path(directory).glob("*.jinja")):
         source, cases = path.read_text(encoding="utf-8"), []
         for case in CASES:
