@@ -144,7 +144,7 @@ func (r release) commonFiles() (all []file, err error) {
 		{".", "README.md", doc},
 		{".", "SECURITY.md", doc},
 		{".", "docs/*.*", doc},
-		{".", "docs/reference/*.*", doc},
+		{".", "docs/*/*.*", doc},
 		{"cli/dist/cluster", "chart/*.yaml", cluster},
 		{"cli/dist/cluster", "chart/templates/*", cluster},
 		{"cli/dist/cluster", "rules.yaml", cluster},

@@ -51,7 +51,7 @@ func (b bundle) linuxPackage(format nfpm.Packager, content []file, libc, useradd
 	for _, dir := range []string{
 		"/usr/share/meshctl", "/usr/share/meshctl/cluster", "/usr/share/meshctl/cluster/chart",
 		"/usr/share/meshctl/cluster/chart/templates", "/usr/share/doc/idlemesh", "/usr/share/doc/idlemesh/docs",
-		"/usr/share/doc/idlemesh/docs/reference",
+		"/usr/share/doc/idlemesh/docs/reference", "/usr/share/doc/idlemesh/docs/internals",
 	} {
 		info.Contents = append(info.Contents, &files.Content{
 			Type: files.TypeDir, Destination: dir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.time},

@@ -253,9 +253,10 @@ func TestPublicPackages(t *testing.T) {
 	}
 }
 
-// TestPackageMap keeps the package map in docs/architecture.md equal to the package comments.
+// TestPackageMap keeps the package map in docs/internals/architecture.md equal to the package comments.
 func TestPackageMap(t *testing.T) {
-	const path, begin, end = repoRoot + "/docs/architecture.md", "<!-- package map -->\n", "<!-- end of package map -->"
+	const path = repoRoot + "/docs/internals/architecture.md"
+	const begin, end = "<!-- package map -->\n", "<!-- end of package map -->"
 	graph := loadImportGraph(t)
 	var text strings.Builder
 	for g, title := range groupTitles {

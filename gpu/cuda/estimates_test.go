@@ -59,7 +59,7 @@ func TestEstimates(t *testing.T) {
 			published[card.Name] = micros
 		})
 	}
-	const path = "../../docs/reference/gpu-estimates.md"
+	const path = "../../docs/internals/benchmarks.md"
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ var (
 	version7 = kernel.Reference{FLOPS: 20e12, Bandwidth: 500e9, Kernels: 7}
 )
 
-// A rated is a command with the FLOP/s that docs/reference/gpu-kernels.md estimates for its kernel on an RTX 4090.
+// A rated is a command with the FLOP/s that docs/internals/gpu-kernels.md estimates for its kernel on an RTX 4090.
 type rated struct {
 	kernel.Command
 	flops float64

@@ -1,7 +1,7 @@
 package gateway
 
 // A jobState is what this gateway is doing about a job. The job's lock guards it, and only onLocked changes it.
-// docs/architecture.md shows the states with their owners.
+// docs/internals/architecture.md shows the states with their owners.
 type jobState uint8
 
 const (

@@ -2,7 +2,7 @@ package gateway
 
 import "testing"
 
-// The table lists every change of a job's state. docs/architecture.md shows the same transitions.
+// The table lists every change of a job's state. docs/internals/architecture.md shows the same transitions.
 func TestJobTransitions(t *testing.T) {
 	type change struct {
 		from  jobState

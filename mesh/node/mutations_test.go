@@ -28,7 +28,7 @@ type statement struct {
 	Manifest record.Manifest
 }
 
-// claimedFields returns the paths of all fields that docs/reference/claims.md must list, and of the fields within them.
+// claimedFields returns the paths of all fields that docs/internals/claims.md must list, and of the fields within them.
 func claimedFields(t reflect.Type, prefix string) (paths []string) {
 	for f := range t.Fields() {
 		switch path := prefix + f.Name; {

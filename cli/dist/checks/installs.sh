@@ -39,7 +39,7 @@ use() {
   meshctl submit hello | grep 'hello from the sandbox'
   meshctl submit search --input corpus=notes -- 'how are providers paid' > found
   grep -m 1 '\.md:[0-9]' found
-  meshctl submit train --input text=notes/design.md --output-dir trained -- -steps 20
+  meshctl submit train --input text=notes/internals/design.md --output-dir trained -- -steps 20
   meshctl models add trained/model.gguf --name tiny
   (exec env -u XDG_CACHE_HOME HOME="$work/home" PATH="$user_path" "$GOBIN/meshctl" serve --http 127.0.0.1:18080) &
   curl -sS --fail-with-body --retry 90 --retry-delay 1 --retry-connrefused 127.0.0.1:18080/v1/completions \

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import idlemesh
 
-# A stage may import only from earlier rows. docs/architecture.md describes them.
+# A stage may import only from earlier rows. docs/internals/architecture.md describes them.
 STAGES = [
     ["_base"],
     ["_format"],

@@ -2,7 +2,7 @@
 //
 // It has no formula for any kernel. A profiler interprets a sample of each launch's work-groups and counts their
 // instructions and memory accesses. The machine code for the card turns those counts into the time of an SM, and a
-// model of the L2 cache turns them into traffic. docs/reference/gpu-estimates.md explains the method.
+// model of the L2 cache turns them into traffic. docs/internals/benchmarks.md explains the method.
 //
 // Only tests and tools use the package, because it runs gcc and the programs of package sass. An Estimator is not safe
 // for concurrent use.

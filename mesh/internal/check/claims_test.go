@@ -33,7 +33,7 @@ func fieldsOf(t reflect.Type, nested string) (names []string) {
 
 // Whoever adds a field that a provider controls must decide how it is verified.
 func TestEveryClaimIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/claims.md")
+	page, err := os.ReadFile("../../../docs/internals/claims.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-"""Talks to the service that holds a script's tensors on the mesh; see docs/reference/tensor-service.md.
+"""Talks to the service that holds a script's tensors on the mesh; see docs/internals/tensor-service.md.
 
 - A *run* is one execution of a script, with all of its jobs. A later process can *continue* or *resume* it.
 - A *request* is a list of *commands*, which define graphs, run them, and write, read or free tensors. It travels as one

@@ -1,6 +1,6 @@
 package contract
 
-// These name the files of the tensor service, which docs/reference/tensor-service.md describes.
+// These name the files of the tensor service, which docs/internals/tensor-service.md describes.
 const (
 	RequestsFile = ModelFile + ".requests"
 	RepliesFile  = ModelFile + ".replies"

@@ -20,7 +20,7 @@ const EveryRank = contract.EveryRank
 const maxDivisionBytes = 64 << 20
 
 // A Division spreads the samples of a training job over the ranks of a pool. One task can also run all of them in
-// order. Its fields are Ranks, Owners, Summed and FromFirst, which docs/reference/onnx-runner.md describes.
+// order. Its fields are Ranks, Owners, Summed and FromFirst, which docs/internals/onnx-runner.md describes.
 type Division contract.Division
 
 func (j *Job) openDivision() error {

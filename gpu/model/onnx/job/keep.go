@@ -15,7 +15,7 @@ import (
 	"idlemesh/gpu/internal/runner/contract"
 )
 
-// KeepFile is the name of the job input that lists the checkpoints to keep; see docs/reference/onnx-runner.md.
+// KeepFile is the name of the job input that lists the checkpoints to keep; see docs/internals/onnx-runner.md.
 const KeepFile = contract.KeepFile
 
 const maxKeepBytes = 32 << 20

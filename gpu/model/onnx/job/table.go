@@ -11,7 +11,7 @@ import (
 	"idlemesh/gpu/model/onnx"
 )
 
-// These job inputs hold a sample table, whose format docs/reference/onnx-runner.md describes. Unlike directories of
+// These job inputs hold a sample table, whose format docs/internals/onnx-runner.md describes. Unlike directories of
 // .npy files, a table can have any number of samples, and stores a row that recurs only once.
 const (
 	TableFile = contract.TableFile

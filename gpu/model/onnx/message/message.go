@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/internal/runner/contract"
 )
 
-// These are the codes, which docs/reference/onnx-runner.md describes.
+// These are the codes, which docs/internals/onnx-runner.md describes.
 const (
 	NotFinite     = contract.CodeNotFinite
 	StorageQuota  = contract.CodeStorageQuota

@@ -1,7 +1,7 @@
 // Package service holds a client's tensors on a device, and executes its commands on them.
 //
 // The bundled module tensors runs it as a durable service, and the module onnx as a job that reads its messages from a
-// file. docs/reference/tensor-service.md describes the protocol. Messages are untrusted: a malformed one gives an error
+// file. docs/internals/tensor-service.md describes the protocol. Messages are untrusted: a malformed one gives an error
 // within a bounded amount of memory. A Service is not safe for concurrent use.
 package service
 
