@@ -179,6 +179,7 @@ each_stored_run = pytest.mark.parametrize(
     [
         ("run-6e6008bd", {"scheduler-steps": "2"}),
         ("run-with-journal-1", {"idlemesh.journal": "4131a6adc5b1aa80d3423fa30792b240"}),
+        ("run-9f9fb921", {"idlemesh.journal": "250b0160eea5f8d98af855714910da48"}),
     ],
 )
 
