@@ -4,6 +4,7 @@
 //
 // It compiles a generated program that uses every old export, and then runs apidiff. apidiff reports a type that has
 // moved behind an alias as changed, so such reports are accepted: the program has already proved the types identical.
+// Names that the earlier checkout marks as deprecated may be gone.
 package main
 
 import (
@@ -33,15 +34,15 @@ func main() {
 }
 
 func run(oldDir, newDir string) error {
-	before, err := load(oldDir)
+	before, retired, err := load(oldDir)
 	if err != nil {
 		return err
 	}
-	after, err := load(newDir)
+	after, _, err := load(newDir)
 	if err != nil {
 		return err
 	}
-	source, uses := generateProgram(before, after.Path)
+	source, uses := generateProgram(before, retired, after.Path)
 	if err := compile(newDir, source); err != nil {
 		return fmt.Errorf("a program written against the old API no longer compiles:\n%w", err)
 	}
@@ -49,7 +50,7 @@ func run(oldDir, newDir string) error {
 	moved := 0
 	for _, change := range apidiff.ModuleChanges(before, after).Changes {
 		switch {
-		case change.Compatible, describesRelease.MatchString(change.Message):
+		case change.Compatible, describesRelease.MatchString(change.Message), retired.explains(change.Message):
 		case strings.Contains(change.Message, ": changed from "):
 			moved++
 		default:
@@ -62,7 +63,7 @@ func run(oldDir, newDir string) error {
 }
 
 // describesRelease matches a new value of a constant whose purpose is to say what the current release supports.
-var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|mesh/policy\.Template|` +
+var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|` +
 	`gpu/kernel\.LatestVersion|gpu/model/train/finetune\.Signature): value changed `)
 
 // supported lists the packages that docs/sdk.md promises.
@@ -71,23 +72,25 @@ var supported = []string{
 	"./gpu/profile", "./gpu/array/...", "./gpu/kernel/...", "./gpu/model/...", "./sandbox/guest",
 }
 
-// load type-checks the supported packages of the module in dir.
-func load(dir string) (*apidiff.Module, error) {
-	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule
+// load type-checks the supported packages of the module in dir, and finds their deprecated names.
+func load(dir string) (*apidiff.Module, deprecatedNames, error) {
+	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule | packages.NeedSyntax | packages.NeedTypesInfo
 	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, supported...)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len(pkgs) == 0 || packages.PrintErrors(pkgs) > 0 {
-		return nil, fmt.Errorf("cannot load the packages in %s", dir)
+		return nil, nil, fmt.Errorf("cannot load the packages in %s", dir)
 	}
 	module := &apidiff.Module{Path: pkgs[0].Module.Path}
+	deprecated := deprecatedNames{}
 	for _, p := range pkgs {
 		if p.Name != "main" && !isInternal(p.PkgPath) {
 			module.Packages = append(module.Packages, p.Types)
+			deprecated.collect(p)
 		}
 	}
-	return module, nil
+	return module, deprecated, nil
 }
 
 func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }

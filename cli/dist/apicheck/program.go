@@ -14,17 +14,18 @@ import (
 type generator struct {
 	oldPath, newPath string
 	imports          map[string]string // import path → local name
+	skipped          deprecatedNames
 	body             strings.Builder
 	uses             int
 }
 
 // generateProgram returns the generated Go source and the number of API uses in it. newPath is the module's current
 // import path.
-func generateProgram(old *apidiff.Module, newPath string) (source string, uses int) {
-	g := &generator{oldPath: old.Path, newPath: newPath, imports: map[string]string{}}
+func generateProgram(old *apidiff.Module, skipped deprecatedNames, newPath string) (source string, uses int) {
+	g := &generator{oldPath: old.Path, newPath: newPath, imports: map[string]string{}, skipped: skipped}
 	for _, pkg := range old.Packages {
 		for _, name := range pkg.Scope().Names() {
-			if obj := pkg.Scope().Lookup(name); obj.Exported() {
+			if obj := pkg.Scope().Lookup(name); obj.Exported() && !skipped.has(obj) {
 				g.useObject(obj)
 			}
 		}
@@ -96,7 +97,7 @@ func (g *generator) useType(name string, t types.Type) {
 		t = types.NewPointer(t)
 	}
 	for method := range types.NewMethodSet(t).Methods() {
-		if method.Obj().Exported() {
+		if method.Obj().Exported() && !g.skipped.has(method.Obj()) {
 			g.assign(funcType(method.Type().(*types.Signature)), "x."+method.Obj().Name())
 		}
 	}
