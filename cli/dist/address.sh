@@ -21,7 +21,6 @@ rewrite() { git ls-files -z "${@:2}" | xargs -0 perl -0pi -e "$1"; }
 rewrite 's{^(module|require|replace) \K\Q$ENV{old}\E}{$ENV{new}}gm' go.mod '*/go.mod'
 rewrite 's{^import (\(.*?^\)|[^\n]*)}{$& =~ s{"\Q$ENV{old}\E/}{"$ENV{new}/}gr}gmse' '*.go' '*.src'
 rewrite 's{^\tmodule += "\K[^"]*}{$ENV{new}}m' cli/meshctl/imports_test.go
-rewrite 's{^// Deprecated: Use \[\K\Q$ENV{old}\E/}{$ENV{new}/}gm' '*/deprecated.go'
 git diff -z --name-only -- '*.go' | xargs -0 gofmt -w
 echo "checking $new"
 go vet ./...

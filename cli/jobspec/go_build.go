@@ -65,7 +65,7 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string, files ...s
 	if err != nil {
 		return nil, err
 	}
-	m, _ := sandbox.Admit(module) // LoadModule reports an invalid module.
+	m, _ := sandbox.Admit(module) // Load reports an invalid module.
 	if m.Command && m.Reactor && hasEmptyMain(ctx, dir, files) {
 		if module, err = build.compile(ctx, append([]string{"-buildmode=c-shared"}, files...)...); err != nil {
 			return nil, err

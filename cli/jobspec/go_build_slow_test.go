@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/custom"
 	"idlemesh/sandbox"
@@ -38,7 +39,7 @@ func TestDirectoryWithStepAndEmptyMainBecomesALibrary(t *testing.T) {
 			}
 			var stderr strings.Builder
 			d := Options{Source: Setting{Text: dir}}
-			if err := LoadModule(t.Context(), term.Terminal{Err: &stderr}, &d); err != nil {
+			if err := d.Load(t.Context(), term.Terminal{Err: &stderr}, new(modelfit.Fitter)); err != nil {
 				t.Fatal(err, &stderr)
 			}
 			m, err := sandbox.Admit(d.Module)
@@ -46,7 +47,8 @@ func TestDirectoryWithStepAndEmptyMainBecomesALibrary(t *testing.T) {
 				t.Errorf("command: %v, error: %v, stderr: %q", m.Command, err, &stderr)
 			}
 			upload := Options{Source: Setting{Text: term.StdinName}}
-			if err := LoadModule(t.Context(), term.Terminal{In: bytes.NewReader(d.Module)}, &upload); err != nil {
+			piped := term.Terminal{In: bytes.NewReader(d.Module)}
+			if err := upload.Load(t.Context(), piped, new(modelfit.Fitter)); err != nil {
 				t.Errorf("without stderr: %v", err)
 			}
 		})
@@ -54,7 +56,7 @@ func TestDirectoryWithStepAndEmptyMainBecomesALibrary(t *testing.T) {
 }
 
 // Slow: The runner may have to be compiled.
-func TestRunnerNeedsNoneOfTheChecksThatLoadModuleSkips(t *testing.T) {
+func TestRunnerNeedsNoneOfTheChecksThatLoadSkips(t *testing.T) {
 	wasm, err := LoadBundled(t.Context(), term.Terminal{Err: new(bytes.Buffer)}, "onnx")
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +94,7 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 				t.Fatal(err)
 			}
 			d := Options{Source: Setting{Text: filepath.Join(dir, tc.file)}}
-			err := LoadModule(t.Context(), term.Terminal{Err: t.Output()}, &d)
+			err := d.Load(t.Context(), term.Terminal{Err: t.Output()}, new(modelfit.Fitter))
 			if (err != nil) != (tc.refusal != "") || err != nil && !strings.Contains(err.Error(), tc.refusal) {
 				t.Fatalf("the error is %v, want %q", err, tc.refusal)
 			}

@@ -154,7 +154,7 @@ var libraryOwners = map[string]string{
 		"gpu/internal/roofline gpu/internal/sass",
 }
 
-// A sourcePackage describes one package of this module, without its tests and deprecated aliases.
+// A sourcePackage describes one package of this module, without its tests.
 type sourcePackage struct {
 	imports map[string]string // import path → a file that imports it
 	docs    []string          // package comments
@@ -176,7 +176,7 @@ func (g importGraph) dependencies(name string) (deps []string) {
 // dependency.
 func (g importGraph) firstHop(from, to string) string {
 	for _, dep := range g.dependencies(from) {
-		if dep == to || g[dep] != nil && g.firstHop(dep, to) != "" {
+		if dep == to || g.firstHop(dep, to) != "" {
 			return dep
 		}
 	}
@@ -195,9 +195,7 @@ func TestImportRules(t *testing.T) {
 			t.Errorf("%s has %d package comments, want 1", name, len(p.docs))
 		}
 		for _, dep := range graph.dependencies(name) {
-			if graph[dep] == nil {
-				t.Errorf("%s imports the deprecated package %s", name, dep)
-			} else if why := importError(name, dep); why != "" {
+			if why := importError(name, dep); why != "" {
 				t.Errorf("%s imports %s, but %s", name, dep, why)
 			}
 		}
@@ -226,8 +224,8 @@ func TestImportGraph(t *testing.T) {
 	checkGenerated(t, "testdata/imports.golden", text.String())
 }
 
-// TestPublicPackages pins the packages that other modules can import, because their exported names must stay
-// compatible. The flag -update leaves the list alone, so that a package becomes public only by a deliberate edit.
+// TestPublicPackages pins the packages that other modules can import. The flag -update leaves the list alone, so that a
+// package becomes public only by a deliberate edit.
 func TestPublicPackages(t *testing.T) {
 	const list = "testdata/public-packages.list"
 	public := map[string]bool{}
@@ -244,7 +242,7 @@ func TestPublicPackages(t *testing.T) {
 	}
 	for name := range strings.FieldsSeq(string(text)) {
 		if !public[name] {
-			t.Errorf("%s is no longer public, which breaks its importers; keep aliases in its deprecated.go", name)
+			t.Errorf("%s is no longer public; remove it from %s, unless docs/sdk.md promises it", name, list)
 		}
 		delete(public, name)
 	}
@@ -293,9 +291,6 @@ func (g importGraph) summaries(of group, layer string) (rows string) {
 func loadImportGraph(t *testing.T) importGraph {
 	graph := importGraph{}
 	walkSources(t, func(name, path string) error {
-		if filepath.Base(path) == "deprecated.go" {
-			return nil
-		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly|parser.ParseComments)
 		if err != nil {
 			return err

@@ -10,11 +10,6 @@ import (
 // An OwnerCommand is the owner's manual override of the policy.
 type OwnerCommand uint8
 
-// Wish is the former name of OwnerCommand.
-//
-// Deprecated: use OwnerCommand.
-type Wish = OwnerCommand
-
 // Owner commands.
 const (
 	Sell  OwnerCommand = iota // Sell offers the device whenever the policy allows.

@@ -31,7 +31,7 @@ func power(watts int) func(*policy.SensorReading) {
 func processes(n int) func(*policy.SensorReading) {
 	return func(s *policy.SensorReading) { s.Processes = n }
 }
-func command(w policy.Wish) func(*policy.SensorReading) {
+func command(w policy.OwnerCommand) func(*policy.SensorReading) {
 	return func(s *policy.SensorReading) { s.Wish = w }
 }
 

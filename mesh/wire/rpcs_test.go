@@ -70,8 +70,5 @@ func declaredRPCs(t *testing.T) map[string]string {
 	return roles
 }
 
-// isRPCType reports whether a literal's type mentions RPC or its deprecated alias.
-func isRPCType(e ast.Expr) bool {
-	name := types.ExprString(e)
-	return strings.Contains(name, "RPC[") || strings.Contains(name, "Verb[")
-}
+// isRPCType reports whether a literal's type mentions RPC.
+func isRPCType(e ast.Expr) bool { return strings.Contains(types.ExprString(e), "RPC[") }

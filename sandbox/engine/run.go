@@ -118,11 +118,6 @@ type lifecycle struct {
 	limitHit string // message of the limit that the guest hit last
 }
 
-// Rein is the former name of RunControl.
-//
-// Deprecated: use RunControl.
-type Rein = RunControl
-
 // A RunControl monitors, pauses and preempts a run, and supplies its service requests.
 type RunControl interface {
 	// Report is called every second, from another goroutine, with the usage so far.

@@ -141,9 +141,6 @@ func (l language) bindings(flags []flagBits) []byte {
 	b.WriteString("\n// Flags.\n")
 	for _, f := range flags {
 		say("flag", f.name, fmt.Sprintf("%#x", f.bits), f.text)
-		if old, ok := strings.CutPrefix(f.name, "FLAG_"); ok {
-			say("flag", old, fmt.Sprintf("%#x", f.bits), "Deprecated: This is "+f.name+", and not a function of unary.")
-		}
 	}
 	b.WriteString("\n// Element types.\n")
 	for i, name := range []string{"F32", "BF16", "I8", "Q8", "Q4", "I32"} {

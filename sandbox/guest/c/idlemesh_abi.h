@@ -84,11 +84,8 @@
 #define MESH_TRANS_A 0x1 // Gemm, GemmRotated: A is stored K×M
 #define MESH_TRANS_B 0x2 // Gemm, GemmExperts, GemmRotated: B is stored N×K
 #define MESH_FLAG_RELU 0x10 // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
-#define MESH_RELU 0x10 // Deprecated: This is FLAG_RELU, and not a function of unary.
 #define MESH_FLAG_GELU 0x20 // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
-#define MESH_GELU 0x20 // Deprecated: This is FLAG_GELU, and not a function of unary.
 #define MESH_FLAG_SILU 0x30 // Gemm: v·sigmoid(v)
-#define MESH_SILU 0x30 // Deprecated: This is FLAG_SILU, and not a function of unary.
 #define MESH_BY_ROW 0x1 // Add, Mul: B is one row, broadcast to every row of A
 #define MESH_HALVES 0x1 // RoPE: pairs are (i, i+L/2) and not (2i, 2i+1)
 #define MESH_BACK 0x2 // RoPE: inverse rotation, for the backward pass

@@ -84,11 +84,8 @@ pub const GEMM_ROTATED: u16 = 144; // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], 
 pub const TRANS_A: u16 = 0x1; // Gemm, GemmRotated: A is stored K×M
 pub const TRANS_B: u16 = 0x2; // Gemm, GemmExperts, GemmRotated: B is stored N×K
 pub const FLAG_RELU: u16 = 0x10; // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
-pub const RELU: u16 = 0x10; // Deprecated: This is FLAG_RELU, and not a function of unary.
 pub const FLAG_GELU: u16 = 0x20; // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
-pub const GELU: u16 = 0x20; // Deprecated: This is FLAG_GELU, and not a function of unary.
 pub const FLAG_SILU: u16 = 0x30; // Gemm: v·sigmoid(v)
-pub const SILU: u16 = 0x30; // Deprecated: This is FLAG_SILU, and not a function of unary.
 pub const BY_ROW: u16 = 0x1; // Add, Mul: B is one row, broadcast to every row of A
 pub const HALVES: u16 = 0x1; // RoPE: pairs are (i, i+L/2) and not (2i, 2i+1)
 pub const BACK: u16 = 0x2; // RoPE: inverse rotation, for the backward pass

@@ -1,4 +1,0 @@
-package cuda
-
-// Deprecated: Use [ErrNoGPU].
-var ErrNoCard = ErrNoGPU

@@ -1,4 +1,0 @@
-package gpu
-
-// Deprecated: Use [ErrReadOnly].
-var ErrFixed = ErrReadOnly

@@ -1,4 +1,0 @@
-package llm
-
-// Deprecated: Use [Model.Reset].
-func (m *Model) Forget() { m.Reset() }

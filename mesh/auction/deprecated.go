@@ -1,7 +1,0 @@
-package auction
-
-// Deprecated: Use [Retention].
-const Kept = Retention
-
-// Deprecated: Use [Exclusion].
-type Out = Exclusion

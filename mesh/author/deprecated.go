@@ -1,4 +1,0 @@
-package author
-
-// Deprecated: Use [Position].
-type Place = Position

@@ -1,7 +1,0 @@
-package earnings
-
-// Deprecated: Use [Lookback].
-const Memory = Lookback
-
-// Deprecated: Use [ForecastError].
-type Miss = ForecastError

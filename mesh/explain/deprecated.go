@@ -1,4 +1,0 @@
-package explain
-
-// Deprecated: Use [Opportunity].
-type Chance = Opportunity

@@ -1,4 +1,0 @@
-package history
-
-// Deprecated: Use [DirName].
-const Folder = DirName

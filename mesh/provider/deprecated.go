@@ -1,4 +1,0 @@
-package provider
-
-// Deprecated: Use [GPUSensor].
-type Card = GPUSensor
