@@ -22,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # Earlier releases are built from their commits.
+          fetch-depth: 0 # The release is built from its commit.
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: .ci/run

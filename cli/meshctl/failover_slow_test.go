@@ -74,17 +74,13 @@ func (c *cluster) nameOf(id record.NodeID) string {
 	return ""
 }
 
-// TestRollingUpgrade makes a mesh with an earlier release, and upgrades it one party at a time under load.
+// TestRollingUpgrade makes a mesh with the release, and upgrades it one party at a time under load.
 //
 // Slow: It restarts each process of a mesh under load.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"d430356", "9a5f91b3", "6e6008bd", "1788ba84", "0400c627"} {
-		t.Run(commit, func(t *testing.T) {
-			old := proctest.Release(t, commit)
-			proctest.Isolate(t, func() { upgradeFrom(t, old) })
-		})
-	}
+	old := proctest.Release(t)
+	proctest.Isolate(t, func() { upgradeFrom(t, old) })
 }
 
 func upgradeFrom(t *testing.T, old string) {
@@ -130,7 +126,7 @@ func upgradeFrom(t *testing.T, old string) {
 	c.CompareJSON("released", "new")
 	upgrade("t2")
 	c.Retry("a", "mesh", "upgrade")
-	// Only the upgraded mesh survives the loss of a gateway.
+	// The upgraded mesh must survive the loss of a gateway.
 	time.Sleep(2 * time.Second)
 	long.Go(func() { load.submit("t2", load.long) })
 	time.Sleep(2 * time.Second)

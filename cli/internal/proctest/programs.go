@@ -80,9 +80,10 @@ func WithFaults(t testing.TB) string {
 	return Build(t, "faults", nil, "-tags=faults")
 }
 
-// Release returns the meshctl of an earlier commit, which is built once. The test skips if the clone lacks the commit.
-func Release(t testing.TB, commit string) string {
+// Release returns the meshctl of the released commit, which is built once. The test skips if the clone lacks it.
+func Release(t testing.TB) string {
 	t.Helper()
+	const commit = "9f9fb921"
 	path := filepath.Join(toolsDir(t), "releases", commit, "meshctl")
 	defer lock(t, filepath.Dir(path))()
 	if _, err := os.Stat(path); err == nil {
@@ -97,11 +98,6 @@ func Release(t testing.TB, commit string) string {
 	runIn(t, Source(t, "."), exec.Command("git", "archive", "-o", archive, commit))
 	runIn(t, tree, exec.Command("tar", "-xf", archive))
 	runIn(t, tree, exec.Command("go", "build", "-o", path+".partial", "./cli/meshctl"))
-	if commit == "d430356" { // This release has no bundled modules, and its serve looks for the module beside meshctl.
-		chat := exec.Command("go", "build", "-o", filepath.Join(filepath.Dir(path), "chat.wasm"), "./wasm-examples/chat")
-		chat.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-		runIn(t, tree, chat)
-	}
 	check(t, os.Rename(path+".partial", path))
 	return path
 }

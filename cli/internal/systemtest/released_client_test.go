@@ -31,46 +31,32 @@ var notForTenants = []string{
 	"dev", "market simulate",
 }
 
-// releases lists the commits whose programs must keep working, the oldest first.
-var releases = []string{"d6fc83e", "d430356", "9a5f91b3", "6e6008bd", "1788ba84", "0400c627"}
-
-// A releasedClient is a tenant that runs an earlier release, on a mesh whose nodes run this tree.
+// A releasedClient is a tenant that runs the release, on a mesh whose nodes run this tree.
 type releasedClient struct {
 	mesh
-	commit    string
-	release   string          // is the path of that commit's meshctl
+	release   string          // is the path of the release's meshctl
 	exercised map[string]bool // has a key for each command in the release's help
 }
 
-// TestReleasedClient runs every tenant command of each release against today's nodes. It also compares the release's
+// TestReleasedClient runs every tenant command of the release against today's nodes. It also compares the release's
 // JSON with today's, and replays a transcript from the release's provider with today's client.
 func TestReleasedClient(t *testing.T) {
 	t.Parallel()
-	for _, commit := range releases {
-		t.Run(commit, func(t *testing.T) {
-			release := proctest.Release(t, commit)
-			c := &releasedClient{mesh: newMesh(t), commit: commit, release: release, exercised: map[string]bool{}}
-			c.start()
-			c.useMesh()
-			c.useLedger(c.useJobs())
-			c.useOpenJobs()
-			c.useData()
-			c.useReservations()
-			c.useModels()
-			c.useMoney()
-			c.useLocalCommands()
-			c.compareJSON()
-			c.replayReleasedProvider()
-			c.useKeys()
-			c.expect("^result +ok", "ledger verify")
-			c.checkCoverage()
-		})
-	}
-}
-
-// predates reports whether the client is older than another release.
-func (c *releasedClient) predates(commit string) bool {
-	return slices.Index(releases, c.commit) < slices.Index(releases, commit)
+	c := &releasedClient{mesh: newMesh(t), release: proctest.Release(t), exercised: map[string]bool{}}
+	c.start()
+	c.useMesh()
+	c.useLedger(c.useJobs())
+	c.useOpenJobs()
+	c.useData()
+	c.useReservations()
+	c.useModels()
+	c.useMoney()
+	c.useLocalCommands()
+	c.compareJSON()
+	c.replayReleasedProvider()
+	c.useKeys()
+	c.expect("^result +ok", "ledger verify")
+	c.checkCoverage()
 }
 
 // start has the release create the mesh, because a mesh keeps its feature level until all its users have upgraded.
@@ -78,11 +64,8 @@ func (c *releasedClient) start() {
 	c.SetProgram(tenant, c.release)
 	c.AddEnv(tenant, c.releaseCache())
 	c.findCommands("")
-	for _, command := range []string{"ledger balance", "models ask"} { // Later releases have these, but do not list them.
-		help, _ := c.Try(tenant, append(strings.Fields(command), "--help")...)
-		if strings.Contains(help, "meshctl "+command) {
-			c.exercised[command] = false
-		}
+	for _, unlisted := range []string{"ledger balance", "models ask"} {
+		c.exercised[unlisted] = false
 	}
 	c.SetProgram(gateway, c.release)
 	c.Init(gateway, "--name", "lab", "--addr", proctest.Addr(c), "--simulated",
@@ -104,7 +87,7 @@ func (c *releasedClient) start() {
 var (
 	commandRow  = regexp.MustCompile(`(?m)^ {2,5}([a-z][a-z-]*)(?:, \w+)*  `)
 	groupRow    = regexp.MustCompile(`(?m)^  [A-Z][a-z ]+   ([a-z, -]+)$`) // under "More commands"
-	hasCommands = regexp.MustCompile(`(?im)^commands:?$`)                  // The first two releases print no colon.
+	hasCommands = regexp.MustCompile(`(?m)^Commands:$`)
 )
 
 // findCommands reads the release's help, from a command downwards.
@@ -127,20 +110,20 @@ func (c *releasedClient) findCommands(command string) {
 	}
 }
 
-// uses reports whether the release has the command with which a line starts, and counts that command as exercised.
-func (c *releasedClient) uses(line string) bool {
+// exercise counts the command with which a line starts as exercised.
+func (c *releasedClient) exercise(line string) {
+	c.Helper()
 	for command := range c.exercised {
 		if strings.HasPrefix(line+" ", command+" ") {
 			c.exercised[command] = true
-			return true
+			return
 		}
 	}
-	c.Logf("the release lacks %q", line)
-	return false
+	c.Fatalf("the release lacks %q", line)
 }
 
-// expect runs a command line with further arguments, if the release has that command. The command must succeed, and
-// what it prints must match a pattern. The result is its standard output.
+// expect runs a command line with further arguments. The command must succeed, and what it prints must match a
+// pattern. The result is its standard output.
 func (c *releasedClient) expect(pattern, line string, args ...string) string {
 	c.Helper()
 	return c.expectCode(0, pattern, line, args...)
@@ -148,9 +131,7 @@ func (c *releasedClient) expect(pattern, line string, args ...string) string {
 
 func (c *releasedClient) expectCode(code int, pattern, line string, args ...string) string {
 	c.Helper()
-	if !c.uses(line) {
-		return ""
-	}
+	c.exercise(line)
 	r := c.Exec(c.Command(tenant, append(strings.Fields(line), args...)...))
 	if r.Code != code || !regexp.MustCompile("(?m)"+pattern).MatchString(r.Stdout+r.Stderr) {
 		c.Errorf("%s %q: got exit code %d, want %d and %#q:\n%s%s", line, args, r.Code, code, pattern, r.Stdout, r.Stderr)

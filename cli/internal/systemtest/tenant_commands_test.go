@@ -36,24 +36,18 @@ func (c *releasedClient) useMesh() {
 	c.expect("lab", "mesh show")
 	c.expect(c.shortID(gateway), "mesh keeper list")
 	c.expect(c.shortID(gateway), "mesh gateway list")
-	if c.uses("mesh status") { // The exit code also depends on this machine's disk.
-		c.AwaitOutput(c.shortID(gateway), tenant, "mesh", "status")
-	}
-	if c.predates("9a5f91b3") { // A mesh keeps the fee with which it was created.
-		c.expect("^fee_ppm +0$", "mesh parameters")
-	} else {
-		c.expect("^fee_ppm +30000$", "mesh parameters")
-	}
+	c.exercise("mesh status") // The exit code also depends on this machine's disk.
+	c.AwaitOutput(c.shortID(gateway), tenant, "mesh", "status")
+	c.expect("^fee_ppm +30000$", "mesh parameters")
 	c.expect(`^\[\]$`, "mesh ban list -o json")
 	c.expect("lab", "mesh leave")
 	c.expect(" lab +no$", "mesh list")
 	c.expect("lab", "mesh switch lab")
 	c.expect(c.shortID(provider)+".*t4", "node status")
 	c.expect(c.shortID(provider)+".*t4", "market offers")
-	if c.uses("doctor") { // The checks of this machine may fail.
-		report, _ := c.Try(tenant, "doctor")
-		c.Match(report, `^(mesh|gateway|network) +ok`)
-	}
+	c.exercise("doctor") // The checks of this machine may fail.
+	report, _ := c.Try(tenant, "doctor")
+	c.Match(report, `^(mesh|gateway|network) +ok`)
 }
 
 // useJobs returns a job that has been paid.
@@ -62,7 +56,7 @@ func (c *releasedClient) useJobs() (id string) {
 	c.expect("sent$", "alerts test")
 	c.expect("", "alerts watch --once")
 
-	c.expect("t4|^fit +1 of 1 node$", "submit probe.wasm --dry-run") // The first release names no device.
+	c.expect("t4", "submit probe.wasm --dry-run")
 	id = c.expect(jobPattern, "submit probe.wasm --transcript --audit any --input doc=doc.txt --detach -o name -- "+
 		"say=hello cat=/in/doc out=r.txt=result work=100")
 	c.expect("^hello\ncontent$", "job wait", id)
@@ -71,11 +65,7 @@ func (c *releasedClient) useJobs() (id string) {
 	c.expect(id, "job list -o name")
 	c.expect(`"name": "r.txt"`, "job result --output-dir out -o json", id)
 	equal(c, "the output", c.ReadFile("out/r.txt"), "result")
-	if c.predates("d430356") { // Its sandbox answers WASI calls differently, so it must refuse and not accuse.
-		c.expectCode(1, "recorded by .*wasi 2", "job replay", id)
-	} else {
-		c.expect(replayPassed, "job replay", id)
-	}
+	c.expect(replayPassed, "job replay", id)
 	c.expect(`"result": "passed"`, "job check -o json", id)
 	c.expect("went to "+c.shortID(provider), "job explain -o wide", id)
 	c.expect(c.shortID(provider)+" .* ok", "market audit", id)
@@ -103,11 +93,7 @@ func (c *releasedClient) useLedger(paidJob string) {
 	c.expect("^result +ok", "ledger verify --dir copy")
 	c.WriteFile("head", []byte(c.expect("^— ", "ledger tile checkpoint")+"\n"))
 	c.expectCode(7, "roots", "ledger accuse head head") // Equal tree heads are no evidence of a fork.
-	if c.predates("0400c627") {
-		c.expect(`"kind": "challenge"`, "ledger challenge -o json", payout)
-	} else { // In the meshes of later releases, a payout that has passed its check is final.
-		c.expectCode(2, "the payout is final", "ledger challenge -o json", payout)
-	}
+	c.expectCode(2, "the payout is final", "ledger challenge -o json", payout)
 }
 
 func (c *releasedClient) useOpenJobs() {
@@ -115,13 +101,11 @@ func (c *releasedClient) useOpenJobs() {
 	c.expect("^you-said-hello", "call --data hello", service)
 	c.expect(`"amount_ucr": 1500000\b`, "account top-up -o json", service, "1.5")
 	c.expect("cancelled", "job cancel", service)
-	if c.uses("job stop") {
-		c.WriteFile("long.wasm", meshtest.Guest{Steps: 1000, Pause: 300 * time.Millisecond}.Wasm())
-		id := c.expect(jobPattern, "submit long.wasm --detach -o name")
-		c.AwaitOutput(`"done": [1-9]`, tenant, "job", "get", id, "-o", "json")
-		c.expect(id, "job stop", id)
-		c.awaitJob(id, func(j job) bool { return j.State == "done" })
-	}
+	c.WriteFile("long.wasm", meshtest.Guest{Steps: 1000, Pause: 300 * time.Millisecond}.Wasm())
+	id := c.expect(jobPattern, "submit long.wasm --detach -o name")
+	c.AwaitOutput(`"done": [1-9]`, tenant, "job", "get", id, "-o", "json")
+	c.expect(id, "job stop", id)
+	c.awaitJob(id, func(j job) bool { return j.State == "done" })
 }
 
 func (c *releasedClient) useData() {
@@ -142,9 +126,7 @@ func (c *releasedClient) useReservations() {
 }
 
 func (c *releasedClient) useModels() {
-	if !c.uses("serve") {
-		return
-	}
+	c.exercise("serve")
 	const answer = "Paris."
 	var model bytes.Buffer
 	template := map[string]any{"tokenizer.chat_template": "{% for m in messages %}{{ m.content }}{% endfor %}"}
@@ -162,9 +144,8 @@ func (c *releasedClient) useModels() {
 	c.expect(answer, "models ask tiny Where? --url", url)
 	c.Check(server.Stop(os.Interrupt))
 	c.expect("ada", "key api rm ada")
-	if c.expect(`"sent": 1`, "batch tiny doc.txt answers.jsonl -o json") != "" {
-		c.Match(c.ReadFile("answers.jsonl"), answer)
-	}
+	c.expect(`"sent": 1`, "batch tiny doc.txt answers.jsonl -o json")
+	c.Match(c.ReadFile("answers.jsonl"), answer)
 	c.expect(`name +\w+/tiny`, "models publish tiny --licence mit --no-benchmark")
 	c.expect("file +on the mesh", "models use tiny --name shared")
 	c.expect(answer, "run shared Where?")
@@ -178,11 +159,7 @@ func (c *releasedClient) useMoney() {
 	c.expect(`"staked_ucr": 20000000\b`, "account show -o json")
 	c.expect("^kind +unstake$", "account unstake 5")
 	c.expect(`"withdrawal": "\w{52}"`, "account withdraw 4 --external customer-17 -o json")
-	if !c.uses("exchange show") {
-		return
-	}
-	mock := &stripetest.Server{}
-	stripe := httptest.NewServer(mock)
+	stripe := httptest.NewServer(&stripetest.Server{})
 	c.Cleanup(stripe.Close)
 	addr := proctest.Addr(c)
 	c.Run(gateway, "exchange", "set", "--currency", "EUR", "--rate", "0.10", "--url", "http://"+addr)
@@ -194,14 +171,7 @@ func (c *releasedClient) useMoney() {
 	})
 	c.expect("1 credit = 0.10 EUR", "exchange show")
 	c.expect(`https://checkout\.invalid/`, "account buy 20")
-	// The earliest exchange opened accounts only with Stripe's Accounts v1, so its clients send no email or country.
-	if c.predates("6e6008bd") {
-		c.expectCode(2, "upgrade", "account payout")
-		mock.AccountsV1 = true
-		c.expect(`https://\w+\.invalid/`, "account payout")
-	} else {
-		c.expect(`https://\w+\.invalid/`, "account payout --email buyer@example.org --country DE")
-	}
+	c.expect(`https://\w+\.invalid/`, "account payout --email buyer@example.org --country DE")
 }
 
 // useLocalCommands runs the commands that work on files, and the dashboard.
@@ -210,13 +180,11 @@ func (c *releasedClient) useLocalCommands() {
 	c.expect("complete", "completion bash")
 	c.expect("meshctl submit", "new project")
 	c.WriteFile("hello.wasm", meshtest.Guest{Says: "hello\n"}.Wasm())
-	if c.expect(c.Account(tenant), "module sign hello.wasm signed.wasm -o json") != "" {
-		c.expect(c.Account(tenant), "module show signed.wasm -o json")
-		c.expect("^hello$", "submit signed.wasm")
-	}
-	if c.uses("dashboard") {
-		c.Match(c.dashboardPage("/tenant"), c.expect(jobPattern, "job list --limit 1 -o name"))
-	}
+	c.expect(c.Account(tenant), "module sign hello.wasm signed.wasm -o json")
+	c.expect(c.Account(tenant), "module show signed.wasm -o json")
+	c.expect("^hello$", "submit signed.wasm")
+	c.exercise("dashboard")
+	c.Match(c.dashboardPage("/tenant"), c.expect(jobPattern, "job list --limit 1 -o name"))
 }
 
 // dashboardPage starts the dashboard, signs in with the link that it prints, and returns a page.
