@@ -51,8 +51,6 @@ type Position struct {
 	Known bool          // the entry was already in the log
 	Size  uint64        // log size when the keeper replied
 	Root  record.Ref    // Merkle root at that size
-	// Promise is an unverified record.Signed[tree.Promise] if the keeper runs an older release, and nil otherwise.
-	Promise record.Raw
 }
 
 const (
@@ -222,7 +220,7 @@ func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pe
 			}
 			d.done <- outcome{
 				at: Position{
-					Index: r.Index, Time: r.Time, Known: r.Known, Size: rep.Size, Root: rep.Root, Promise: rep.Promise,
+					Index: r.Index, Time: r.Time, Known: r.Known, Size: rep.Size, Root: rep.Root,
 				},
 			}
 		}

@@ -46,7 +46,7 @@ func (s *Store) FetchAll(ctx context.Context, blobs []record.Blob, progress func
 }
 
 // prefetch downloads as many blobs as it can in batches. It fails only if the holder is unreachable. Any other failure
-// is left to the Fetch of each blob that follows, which also works with an older holder and resumes a broken transfer.
+// is left to the Fetch of each blob that follows, which also resumes a broken transfer.
 func (s *Store) prefetch(ctx context.Context, blobs []record.Blob, total *totalProgress, from record.NodeID) error {
 	if len(blobs) < 2 {
 		return nil

@@ -49,7 +49,7 @@ func (s *Store) dialFor(ctx context.Context, to record.NodeID, size int64) (*tim
 	default:
 		return l, nil
 	}
-	if err != nil { // fall back if the peer is older or runs in a container
+	if err != nil { // fall back if the peer runs in a container
 		l.Close()
 		return s.dial(ctx, to)
 	}

@@ -36,7 +36,7 @@ const (
 	opSocket   = 5 // opSocket moves the transfer to the Unix socket that the token identifies.
 	opStoreDir = 6 // opStoreDir asks for the path of the store's directory, which is returned in response.Text.
 	opChunks   = 7 // opChunks starts a chunk session; see chunkRequest.
-	opGetAll   = 8 // opGetAll is a get of several blobs. Older releases refuse it.
+	opGetAll   = 8 // opGetAll is a get of several blobs.
 )
 
 type request struct {

@@ -25,10 +25,6 @@ func (c *Client) CheckJob(ctx context.Context, job wire.JobInfo, progress func(w
 			break
 		}
 	}
-	if wire.IsUnknownRPC(err) {
-		err = &wire.Error{Code: wire.Invalid, Text: "check: the gateway's release cannot check a job on request",
-			Next: "have the gateway updated"}
-	}
 	return err
 }
 

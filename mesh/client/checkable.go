@@ -22,7 +22,7 @@ func (c *Client) askCheckable(
 	}
 	if r.Exchanged > 0 {
 		storage, err := wire.CallAny(ctx, c.picker, ids, wire.Preflight, preflightRequest(quote, body, false))
-		if err != nil && !wire.IsUnknownRPC(err) {
+		if err != nil {
 			return rep, err
 		}
 		if storage.Room > 0 && r.Exchanged > storage.Room {

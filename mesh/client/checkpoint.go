@@ -20,11 +20,11 @@ func (c *Client) CancelAfterStep(ctx context.Context, job record.Ref) error {
 // Stop ends a job early, and the job counts as a success; see wire.JobInfo.Stopped. It waits for the tasks' current
 // steps as CancelAfterStep does.
 func (c *Client) Stop(ctx context.Context, job record.Ref) error {
-	return explainOldGateway(c.finish(ctx, job, true), "stop a job")
+	return c.finish(ctx, job, true)
 }
 
 // finish ends a job after its tasks' current steps, as a success if stop is set. It ends the job without that wait if
-// the job's own gateway is unreachable, or the gateway is too old to know FinishJob.
+// the job's own gateway is unreachable.
 func (c *Client) finish(ctx context.Context, job record.Ref, stop bool) error {
 	c.reportDeliveries(ctx, job, reportTimeout)
 	s, err := record.Sign(c.key, record.Cancel{Job: job})
@@ -34,7 +34,7 @@ func (c *Client) finish(ctx context.Context, job record.Ref, stop bool) error {
 	_, err = wire.CallAny(ctx, c.picker, c.gateways(), wire.FinishJob, wire.FinishRequest{Cancel: s, Stop: stop})
 	refusal, _ := errors.AsType[*wire.Error](err)
 	supervisorIsAway := refusal != nil && refusal.Text == wire.NotTheJobsGateway
-	if !supervisorIsAway && !wire.IsUnknownRPC(err) {
+	if !supervisorIsAway {
 		return err
 	}
 	rpc := wire.Cancel
@@ -42,14 +42,6 @@ func (c *Client) finish(ctx context.Context, job record.Ref, stop bool) error {
 		rpc = wire.StopJob
 	}
 	_, err = wire.CallAny(ctx, c.picker, c.gateways(), rpc, wire.CancelRequest{Cancel: s})
-	return err
-}
-
-func explainOldGateway(err error, what string) error {
-	if wire.IsUnknownRPC(err) {
-		return &wire.Error{Code: wire.Invalid, Text: "the gateway's release cannot " + what,
-			Next: "have the gateway updated"}
-	}
 	return err
 }
 
@@ -75,6 +67,7 @@ func (c *Client) Checkpoints(ctx context.Context, job wire.JobInfo) (map[uint32]
 			}
 			return nil
 		})
+		// A standby that runs without the gateway role has no snapshots.
 		if id == job.Terms.Delegate || job.Terms.HasGateway(id) && !wire.IsUnknownRPC(err) {
 			failed = cmp.Or(failed, err)
 		}
@@ -82,15 +75,12 @@ func (c *Client) Checkpoints(ctx context.Context, job wire.JobInfo) (map[uint32]
 	if len(latest) > 0 {
 		return latest, nil
 	}
-	return latest, explainOldGateway(failed, "return checkpoints")
+	return latest, failed
 }
 
 // Metrics returns a sample of the values that a task's latest attempt has reported with guest.Metric. The task's
 // provider has them while the task runs, and for some minutes after that.
 func (c *Client) Metrics(ctx context.Context, job record.Ref, shard uint32) ([]wire.Series, error) {
 	rep, err := callJobGateway(ctx, c, job, wire.Metrics, wire.MetricsRequest{Job: job, Shard: shard})
-	if wire.IsUnknownRPC(err) {
-		return nil, nil
-	}
 	return rep.Series, err
 }

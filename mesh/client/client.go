@@ -179,7 +179,7 @@ func (c *Client) Mesh() record.Signed[record.Mesh] { return c.picker.View.Mesh()
 
 // Nodes yields the providers that the gateway knows.
 func (c *Client) Nodes(ctx context.Context) iter.Seq2[wire.NodeInfo, error] {
-	return streamWithFallback(ctx, c, c.gateways(), wire.NodeDevices, wire.Nodes, wire.NodesRequest{})
+	return wire.StreamAny(ctx, c.picker, c.gateways(), wire.NodeDevices, wire.NodesRequest{})
 }
 
 // Status returns the roles and state of a node listed in the mesh file. A zero id means the gateway.

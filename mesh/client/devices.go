@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"iter"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
@@ -13,25 +12,7 @@ func (c *Client) Devices(ctx context.Context, id record.NodeID) ([]wire.Device, 
 	return collect(wire.Stream(ctx, c.endpoint, id, wire.DeviceStatus, wire.StatusRequest{}))
 }
 
-// streamWithFallback calls an RPC on one of the gateways, or the RPC's predecessor if that gateway does not serve it.
-func streamWithFallback[Q, R any](
-	ctx context.Context, c *Client, gateways []record.NodeID, current, older wire.RPC[Q, R], q Q,
-) iter.Seq2[R, error] {
-	return func(yield func(R, error) bool) {
-		for r, err := range wire.StreamAny(ctx, c.picker, gateways, current, q) {
-			if wire.IsUnknownRPC(err) {
-				wire.StreamAny(ctx, c.picker, gateways, older, q)(yield)
-				return
-			}
-			if !yield(r, err) {
-				return
-			}
-		}
-	}
-}
-
-// checkNeeds rejects a number of GPUs, a record.Trust or features that the mesh cannot take yet. An older gateway could
-// not even decode the job.
+// checkNeeds rejects a number of GPUs, a record.Trust or features that the mesh cannot take yet.
 func (c *Client) checkNeeds(ctx context.Context, r Request) error {
 	if r.Needs.GPUs == 0 && r.Needs.Trust == nil && r.Needs.Features == 0 {
 		return nil

@@ -70,10 +70,6 @@ func (c *Client) eraseOn(ctx context.Context, gateway record.NodeID, job record.
 		rep, err = wire.Call(ctx, c.endpoint, gateway, wire.Erase, wire.JobQuery{Job: job})
 		return err
 	})
-	if wire.IsUnknownRPC(err) {
-		err = &wire.Error{Code: wire.Invalid, Text: "erase: the gateway's release cannot erase data",
-			Next: "have the gateway updated"}
-	}
 	return rep, err
 }
 

@@ -9,8 +9,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// factsOf reads one kind of fact for each of some keys. Keepers that are too old to be asked have none of the facts
-// that this file reads.
+// factsOf reads one kind of fact for each of some keys.
 func (c *Client) factsOf[T any, K ~[32]byte](ctx context.Context, q wire.FactsRequest, keys ...K) (all []T, _ error) {
 	for page := range slices.Chunk(keys, wire.MaxFacts) {
 		q.Of = make([]record.Ref, len(page))
@@ -18,9 +17,7 @@ func (c *Client) factsOf[T any, K ~[32]byte](ctx context.Context, q wire.FactsRe
 			q.Of[i] = record.Ref(k)
 		}
 		values, err := wire.ReadFacts[T](ctx, c.keepers, q)
-		if wire.IsUnknownRPC(err) {
-			return make([]T, len(keys)), nil
-		} else if err != nil {
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, values...)
@@ -114,7 +111,7 @@ func (c *Client) Withdrawals(ctx context.Context, from uint64) (all []Withdrawal
 	for i, s := range states {
 		all[i].Withdrawal = s
 		if s.Amount == 0 {
-			return nil, wire.Refuse(wire.Invalid, "the keepers are too old to report withdrawals; upgrade them")
+			return nil, wire.Refuse(wire.Unavailable, "a keeper does not know of a withdrawal yet; try again")
 		}
 	}
 	return all, err
@@ -123,9 +120,6 @@ func (c *Client) Withdrawals(ctx context.Context, from uint64) (all []Withdrawal
 // Parties returns a few of the keys and accounts in the ledger whose IDs start with a prefix.
 func (c *Client) Parties(ctx context.Context, prefix string) ([]record.NodeID, error) {
 	rep, err := wire.Ask(ctx, c.keepers, wire.Parties, wire.PartiesRequest{Prefix: prefix})
-	if wire.IsUnknownRPC(err) {
-		return nil, nil
-	}
 	return rep.IDs, err
 }
 

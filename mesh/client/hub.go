@@ -79,7 +79,7 @@ func (u *uploader) fetchFromHub(ctx context.Context, gateway record.NodeID) {
 			}
 			return nil
 		})
-		if broken != nil || ctx.Err() != nil || wire.IsUnknownRPC(refusal) {
+		if broken != nil || ctx.Err() != nil {
 			return // The upload reports a gateway that is down.
 		}
 		if refusal != nil && u.hubFailed != nil {

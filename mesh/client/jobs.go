@@ -136,8 +136,7 @@ func callJobGateway[Q, R any](
 	return r, err
 }
 
-// WhyWaiting says why tasks of one of the caller's jobs have no provider now. It returns "" if none waits, or if the
-// gateway is too old to say.
+// WhyWaiting says why tasks of one of the caller's jobs have no provider now. It returns "" if none waits.
 func (c *Client) WhyWaiting(ctx context.Context, job record.Ref) (why string, _ error) {
 	err := c.withJobGateway(ctx, job, func(ctx context.Context, id record.NodeID) error {
 		for rep, err := range wire.Stream(ctx, c.endpoint, id, wire.WhyWaiting, wire.JobQuery{Job: job}) {
@@ -148,9 +147,6 @@ func (c *Client) WhyWaiting(ctx context.Context, job record.Ref) (why string, _ 
 		}
 		return nil
 	})
-	if wire.IsUnknownRPC(err) {
-		return "", nil
-	}
 	return why, err
 }
 

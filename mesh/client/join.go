@@ -40,9 +40,6 @@ func (c Config) Join(
 				"and that its firewall allows the port for UDP and TCP; behind a proxy, set HTTPS_PROXY"}
 	}
 	rep, err := wire.Call(ctx, end, who, wire.MeshFile2, wire.MeshRequest{})
-	if wire.IsUnknownRPC(err) {
-		rep, err = wire.Call(ctx, end, who, wire.MeshFile, wire.MeshRequest{})
-	}
 	if err = cmp.Or(err, rep.File.Value.CheckLevel()); err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
 	}
@@ -81,9 +78,6 @@ func (c *Client) connectGateway(ctx context.Context) error {
 
 func askAddresses(ctx context.Context, end *mesh.Endpoint, who record.NodeID, m record.Mesh, book address.Book) error {
 	rep, err := wire.Call(ctx, end, who, wire.Addresses, wire.AddressesRequest{})
-	if wire.Is(err, wire.Invalid) { // an older release without the Addresses RPC
-		return nil
-	}
 	if err == nil {
 		_ = book.Merge(m, who, rep.Of) // if the address book is read-only, keep using the known addresses
 	}

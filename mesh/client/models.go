@@ -51,9 +51,6 @@ func (c *Client) Publish(
 }
 
 func gatewayError(id record.NodeID, err error) error {
-	if wire.IsUnknownRPC(err) {
-		err = &wire.Error{Code: wire.Invalid, Text: "its release is too old for published models", Next: "upgrade it"}
-	}
 	if err != nil {
 		return fmt.Errorf("gateway %s: %w", id.Short(), err)
 	}
@@ -67,7 +64,7 @@ func (c *Client) Unpublish(ctx context.Context, name string) (failed error) {
 		_, err := wire.Call(ctx, c.endpoint, id, wire.Unpublish, wire.UnpublishRequest{Name: name})
 		if err == nil {
 			missing = nil
-		} else if !wire.Is(err, wire.NotFound) && !wire.IsUnknownRPC(err) {
+		} else if !wire.Is(err, wire.NotFound) && !wire.IsUnknownRPC(err) { // The node may lack the role.
 			failed = errors.Join(failed, gatewayError(id, err))
 		}
 	}

@@ -14,7 +14,7 @@ func (c *Client) Offers(ctx context.Context, r Request) ([]wire.NodeOffer, error
 	if err != nil {
 		return nil, err
 	}
-	return collect(streamWithFallback(ctx, c, ids, wire.DeviceOffers, wire.Offers, q))
+	return collect(wire.StreamAny(ctx, c.picker, ids, wire.DeviceOffers, q))
 }
 
 // Outlook estimates the price, the waiting time and the probability of success in each tier.
@@ -26,7 +26,7 @@ func (c *Client) Outlook(ctx context.Context, r Request) ([]wire.TierOutlook, er
 	return collect(wire.StreamAny(ctx, c.picker, ids, wire.Outlook, q))
 }
 
-// collect gathers all replies of a stream. It returns an empty list if the peer does not implement the RPC.
+// collect gathers all replies of a stream. It returns an empty list if the peer lacks the role that serves the RPC.
 func collect[R any](replies iter.Seq2[R, error]) ([]R, error) {
 	list := []R{}
 	for r, err := range replies {

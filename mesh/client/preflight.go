@@ -72,25 +72,15 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 		return f, err
 	}
 	q := preflightRequest(quote, body, wait)
-	for _, b := range q.Blobs {
-		f.Upload += b.Size
-	}
 	rpc := wire.Preflight
 	if r.Pool {
 		rpc = wire.PreflightPool
 	}
 	rep, err := wire.CallAny(ctx, c.picker, ids, rpc, q)
-	if r.Pool && wire.IsUnknownRPC(err) {
-		rpc = wire.Preflight
-		rep, err = wire.CallAny(ctx, c.picker, ids, rpc, q)
-	}
-	switch {
-	case wire.IsUnknownRPC(err): // An older gateway refuses the job only after the upload.
-	case err != nil:
+	if err != nil {
 		return f, err
-	default:
-		f.Upload, f.Room = rep.Upload, rep.Room
 	}
+	f.Upload, f.Room = rep.Upload, rep.Room
 	// A job that never goes to the open market waits for the tenant's own nodes, however long that takes.
 	if e := rep.Err; e != nil && (e.Code != wire.NoMatch || r.Overflow >= 0 && !c.fitsElsewhere(ctx, ids, rpc, q)) {
 		f.Refusal = e
@@ -140,7 +130,7 @@ func (c *Client) Declines(
 			return err
 		})
 	}
-	if err := asking.Wait(); err != nil && !wire.IsUnknownRPC(err) {
+	if err := asking.Wait(); err != nil {
 		return nil, err
 	}
 	return reasons, nil
@@ -160,7 +150,7 @@ func (c *Client) fitsElsewhere(
 			rep, err = wire.Call(ctx, c.endpoint, id, rpc, q)
 			return err
 		})
-		return wire.IsUnknownRPC(err) || err == nil && (rep.Err == nil || rep.Err.Code != wire.NoMatch)
+		return err == nil && (rep.Err == nil || rep.Err.Code != wire.NoMatch)
 	})
 }
 

@@ -35,7 +35,7 @@ func (c *Client) followRoutes(ctx context.Context, job record.Ref, s *service) {
 	for ctx.Err() == nil {
 		rep, err := c.askRoutes(ctx, s, routesTimeout)
 		pause := routesInterval
-		if wire.Is(err, wire.Invalid) { // The gateway runs an older release, or the job is not a service.
+		if wire.Is(err, wire.Invalid) { // The job is not a service.
 			rep = wire.RoutesReply{Why: "the gateway offers no other path: " + err.Error()}
 			err, pause = nil, maxLinkPause
 		}

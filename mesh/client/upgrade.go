@@ -57,8 +57,8 @@ func (c *Client) Releases(ctx context.Context) []MemberRelease {
 	}
 	wg.Wait()
 	for _, id := range c.allGateways() {
-		if members[id].Supports <= record.LevelBase {
-			continue // An older gateway cannot tell which release its providers run.
+		if members[id].Supports == 0 {
+			continue // The gateway does not respond.
 		}
 		for p, err := range wire.Stream(ctx, c.endpoint, id, wire.Releases, wire.ReleasesRequest{}) {
 			switch {

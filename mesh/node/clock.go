@@ -70,9 +70,8 @@ func (n *Node) watchClock(ctx context.Context) error {
 	}
 }
 
-// askTime returns the peers' times as of now, and how many peers run a release that cannot tell theirs. It does not
-// wait for the others once a majority agrees.
-func (n *Node) askTime(ctx context.Context, peers clockPeers) (times []time.Time, outdated int) {
+// askTime returns the peers' times as of now. It does not wait for the others once a majority agrees.
+func (n *Node) askTime(ctx context.Context, peers clockPeers) (times []time.Time) {
 	var asked sync.WaitGroup
 	defer asked.Wait()
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
@@ -91,8 +90,6 @@ func (n *Node) askTime(ctx context.Context, peers clockPeers) (times []time.Time
 	for range peers.ids {
 		if a := <-answers; a.err == nil {
 			times = append(times, a.atBegin)
-		} else if wire.IsUnknownRPC(a.err) {
-			outdated++
 		}
 		if _, ok := clock.Agreed(times, len(peers.ids)/2+1); ok {
 			break
@@ -101,7 +98,7 @@ func (n *Node) askTime(ctx context.Context, peers clockPeers) (times []time.Time
 	for i := range times {
 		times[i] = times[i].Add(time.Since(begin))
 	}
-	return times, outdated
+	return times
 }
 
 // timeOf returns a peer's time. Gateways and keepers compare system clocks, so that no node is confirmed by a peer that
@@ -124,7 +121,7 @@ func (n *Node) checkClock(ctx context.Context) (settled bool) {
 	if sole {
 		state.once.Do(func() { close(state.answered) })
 	}
-	times, outdated := n.askTime(ctx, peers)
+	times := n.askTime(ctx, peers)
 	quorum := len(times)/2 + 1
 	if peers.trusted {
 		quorum = max(quorum, min(len(peers.ids)/2+1, int(n.current().Quorum)))
@@ -134,7 +131,7 @@ func (n *Node) checkClock(ctx context.Context) (settled bool) {
 	switch {
 	case ok:
 		problem = n.adoptTime(agreed, peers, sole && len(times) == 1)
-	case sole || outdated > 0: // No one can contradict the system clock.
+	case sole: // No one can contradict the system clock.
 		n.clock.Set(n.clock.System())
 		ok = true
 	case len(times) >= quorum:

@@ -85,7 +85,7 @@ func (n *Node) rewind(ctx context.Context) error {
 				}
 			}
 		}
-		times, _ := n.askTime(ctx, peers)
+		times := n.askTime(ctx, peers)
 		agreed, ok := clock.Agreed(times, len(times)/2+1)
 		if confirmed = ok && agreed.Sub(n.cfg.Now()).Abs() <= clock.MaxSkew; len(times) > 0 && !confirmed {
 			return fmt.Errorf("the %s contradict this machine's clock; see meshctl mesh status", peers.name)

@@ -190,7 +190,7 @@ func (n *Node) askAddresses(ctx context.Context) {
 		asked[id] = true
 		rep, err := wire.Call(ctx, n.endpoint, id, wire.Addresses, wire.AddressesRequest{})
 		if err != nil {
-			continue // the peer is down, or runs an older release without this RPC
+			continue // The peer is down.
 		}
 		if err := n.cfg.Network.Book.Merge(n.current(), id, rep.Of); err != nil {
 			n.cfg.Log.Warn("cannot store new addresses", "err", err)

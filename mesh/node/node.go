@@ -192,7 +192,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	wire.Handle(&n.mux, wire.Duties, n.duties)
 	wire.Handle(&n.mux, wire.Hello, n.hello)
 	wire.Handle(&n.mux, wire.FreeCaches, n.freeCaches)
-	wire.Handle(&n.mux, wire.MeshFile, n.baseMeshFile)
+	wire.Handle(&n.mux, wire.MeshFile, n.meshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
 	wire.Handle(&n.mux, wire.Members, n.memberChain)
 	if c.Opened != nil {

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"time"
 
@@ -242,15 +241,6 @@ func (n *Node) hello(_ context.Context, c wire.Caller, _ wire.HelloRequest) (rep
 
 func (n *Node) meshFile(context.Context, wire.Caller, wire.MeshRequest) (wire.MeshReply, error) {
 	return wire.MeshReply{File: n.mesh}, nil
-}
-
-// baseMeshFile answers a release that predates feature levels, and so cannot decode a mesh file that names one.
-func (n *Node) baseMeshFile(ctx context.Context, c wire.Caller, q wire.MeshRequest) (wire.MeshReply, error) {
-	if level := n.mesh.Value.Level; level != 0 {
-		return wire.MeshReply{}, &wire.Error{Code: wire.Invalid, Next: "upgrade meshctl",
-			Text: fmt.Sprintf("this mesh is at feature level %d, which needs a newer release", level)}
-	}
-	return n.meshFile(ctx, c, q)
 }
 
 // Idle reports whether the node is idle, meaning that it supervises no jobs and runs no tasks. It also returns the

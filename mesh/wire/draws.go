@@ -36,7 +36,7 @@ func OpenDrawsAmong(
 			q.Of = append(q.Of, r.Value.Lease)
 		}
 		draws, err := ReadFacts[account.Draw](ctx, k, q)
-		if err != nil && !IsUnknownRPC(err) {
+		if err != nil {
 			return nil, err
 		}
 		for i, d := range draws {
@@ -76,13 +76,11 @@ func OpenDrawsOf(
 }
 
 // countOpenDraws returns how many of a provider's leases await evidence or a verdict, or only evidence if
-// onlyUndelivered is set. It returns zero if the keepers are too old to say.
+// onlyUndelivered is set.
 func countOpenDraws(ctx context.Context, k *Keepers, provider record.NodeID, onlyUndelivered bool) (int, error) {
 	totals, err := ReadFacts[account.OpenDraws](ctx, k,
 		FactsRequest{Kind: account.FactDraws, Of: []record.Ref{record.Ref(provider)}, Accounts: true})
 	switch {
-	case IsUnknownRPC(err):
-		return 0, nil
 	case err != nil:
 		return 0, err
 	case onlyUndelivered:

@@ -36,8 +36,7 @@ type FactsReply struct {
 	Values [][]byte `cbor:"1,keyasint"`
 }
 
-// ReadAccounts returns the account of each ID. An account and an unregistered key map to themselves, and so does every
-// ID if the keepers are too old to be asked.
+// ReadAccounts returns the account of each ID. An account and an unregistered key map to themselves.
 func ReadAccounts(ctx context.Context, k *Keepers, ids []record.NodeID) (map[record.NodeID]record.NodeID, error) {
 	accounts := map[record.NodeID]record.NodeID{}
 	var distinct []record.Ref
@@ -49,7 +48,7 @@ func ReadAccounts(ctx context.Context, k *Keepers, ids []record.NodeID) (map[rec
 	}
 	for page := range slices.Chunk(distinct, MaxFacts) {
 		keys, err := ReadFacts[account.KeyState](ctx, k, FactsRequest{Kind: account.FactKey, Of: page})
-		if err != nil && !IsUnknownRPC(err) {
+		if err != nil {
 			return nil, err
 		}
 		for i, key := range keys {

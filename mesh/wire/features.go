@@ -25,19 +25,16 @@ type HelloReply struct {
 	Quota int64 `cbor:"6,keyasint,omitempty"`
 }
 
-// Greet calls Hello on a node. For a release without that RPC, it returns the reply of a ready node at LevelBase.
+// Greet calls Hello on a node.
 func Greet(ctx context.Context, o Opener, id record.NodeID) (HelloReply, error) {
-	rep, err := Call(ctx, o, id, Hello, HelloRequest{})
-	if IsUnknownRPC(err) {
-		return HelloReply{Supports: record.LevelBase, Level: record.LevelBase, Ready: true}, nil
-	}
-	return rep, err
+	return Call(ctx, o, id, Hello, HelloRequest{})
 }
 
 // unknownRPC starts the error text for an RPC that a node does not serve. Every release uses this prefix.
 const unknownRPC = "this node does not "
 
-// IsUnknownRPC reports whether a call failed because the node has no handler for the RPC.
+// IsUnknownRPC reports whether a call failed because the node has no handler for the RPC. Either it runs without
+// the role that serves the RPC, or the RPC is newer than its release.
 func IsUnknownRPC(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Code == Invalid && strings.HasPrefix(e.Text, unknownRPC)

@@ -132,13 +132,10 @@ func (v *View) Accept(chain []byte) error {
 	return err
 }
 
-// Fetch asks one node for a newer chain and accepts it. A node of a release without membership changes has none.
+// Fetch asks one node for a newer chain and accepts it.
 func (v *View) Fetch(ctx context.Context, o Opener, from record.NodeID) error {
 	_, proven := v.Chain()
 	rep, err := Call(ctx, o, from, Members, MembersRequest{Have: proven})
-	if IsUnknownRPC(err) {
-		return nil
-	}
 	if err != nil || len(rep.Chain) == 0 {
 		return err
 	}

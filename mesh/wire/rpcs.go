@@ -116,7 +116,7 @@ var (
 	Health    = RPC[StatusRequest, HealthReply]{"health", Anyone}
 	Hello     = RPC[HelloRequest, HelloReply]{"hello", Anyone | Outsider}
 	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone | Outsider}
-	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone | Outsider} // for callers that know feature levels
+	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone | Outsider} // the same as MeshFile
 	Members   = RPC[MembersRequest, MembersReply]{"members", Anyone | Outsider}
 	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone | Outsider}
 	Paths     = RPC[PathsRequest, PathsReply]{"paths", Operator}
@@ -197,8 +197,7 @@ var ReportDownloads = RPC[DownloadReport, Ack]{"report-downloads", Owner}
 // ReportDeliveries is the gateway RPC with which a tenant says what its service has sent it.
 var ReportDeliveries = RPC[DeliveryReport, Ack]{"report-deliveries", Owner}
 
-// These RPCs serve nodes that sell several devices. Each but DeviceStatus has a predecessor without the extra fields,
-// to which callers fall back.
+// These RPCs serve nodes that sell several devices. Each but DeviceStatus has a predecessor without the extra fields.
 var (
 	// Gateway RPCs.
 	AdvertiseDevices = RPC[FeatureAdvert, AdvertReply]{"advertise/3", Anyone} // may set FeatureAdvert.More
@@ -229,7 +228,7 @@ var (
 // FreeCaches has a node delete the cached data that no running task needs.
 var FreeCaches = RPC[Ack, FreedReply]{"free-caches", Operator}
 
-// RPCs that read the ledger's current state from a keeper. Keepers below record.LevelCommerce may lack them.
+// RPCs that read the ledger's current state from a keeper.
 var (
 	// Facts reads items of that state.
 	Facts = RPC[FactsRequest, FactsReply]{"facts", Anyone}

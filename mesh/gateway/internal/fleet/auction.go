@@ -110,7 +110,7 @@ func (f *Service) Solicit(
 			rep, err := ask(id, q)
 			mu.Lock()
 			defer mu.Unlock()
-			// An older node that lacks the Claim RPC replies with wire.Invalid.
+			// A node that runs without the provider role replies with wire.Invalid.
 			if r.Kind != OpenRound && (wire.Is(err, wire.Denied) || wire.Is(err, wire.Invalid)) {
 				refused = append(refused, id)
 			} else if wire.Is(err, wire.Denied) {

@@ -32,12 +32,8 @@ func (r *Service) introducePing(
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	// The first ping makes the provider connect if it has not, so that its address is known.
-	began := time.Now()
 	_, connected := r.env.RTT(q.Node)
 	rtt, err := wire.MeasureRTT(ctx, r.env.Open, q.Node)
-	if wire.IsUnknownRPC(err) {
-		return wire.PingRoute{RTT: time.Since(began), Why: "the provider's release answers no pings"}, nil
-	}
 	if err == nil && !connected {
 		rtt, err = wire.MeasureRTT(ctx, r.env.Open, q.Node)
 	}

@@ -56,11 +56,10 @@ func (a *Advertiser) Early() <-chan struct{} { return a.early }
 
 // A gatewayLink sends adverts to one gateway. Each gateway has its own, so that a dead one delays no other.
 type gatewayLink struct {
-	gateway  record.NodeID
-	due      chan struct{}
-	stop     context.CancelFunc
-	status   string // outcome of the last advert, which is logged only when it changes
-	outdated bool   // the gateway is known to take only one device
+	gateway record.NodeID
+	due     chan struct{}
+	stop    context.CancelFunc
+	status  string // outcome of the last advert, which is logged only when it changes
 	// The interval is the gateway's AdvertReply.Interval, or zero if the gateway has not accepted the last advert.
 	interval atomic.Int64
 }
@@ -186,7 +185,7 @@ func (a *Advertiser) Stop(ctx context.Context) {
 	sent.Wait()
 }
 
-// sendAdverts sends the devices' adverts with the newest RPC that the gateway serves.
+// sendAdverts sends the devices' adverts to one gateway.
 func (a *Advertiser) sendAdverts(ctx context.Context, g *gatewayLink, all []record.Advert) (wire.AdvertReply, error) {
 	if err := a.env.TimeFault(); err != nil { // A gateway would tolerate a clock that is too wrong to trade.
 		return wire.AdvertReply{}, err
@@ -204,22 +203,10 @@ func (a *Advertiser) sendAdverts(ctx context.Context, g *gatewayLink, all []reco
 		Advert: signed[0], Features: a.source.Features() | record.FeatureChallenges, Supports: record.LatestLevel,
 		Uplinks: a.uplinks.List(),
 	}
+	rpc := wire.AdvertiseFeatures
 	if len(signed) > 1 {
+		rpc = wire.AdvertiseDevices
 		q.More = signed[1:]
-		reply, err := wire.Call(ctx, a.env.Open, g.gateway, wire.AdvertiseDevices, q)
-		if !wire.IsUnknownRPC(err) {
-			return reply, err
-		}
-		q.More = nil
-		if !g.outdated {
-			g.outdated = true
-			a.env.Log.Warn("the gateway runs an older release, and hires only the first device",
-				"gateway", g.gateway.Short())
-		}
 	}
-	reply, err := wire.Call(ctx, a.env.Open, g.gateway, wire.AdvertiseFeatures, q)
-	if wire.IsUnknownRPC(err) {
-		_, err = wire.Call(ctx, a.env.Open, g.gateway, wire.Advertise, wire.AdvertRequest{Advert: signed[0]})
-	}
-	return reply, err
+	return wire.Call(ctx, a.env.Open, g.gateway, rpc, q)
 }

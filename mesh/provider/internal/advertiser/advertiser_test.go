@@ -26,7 +26,7 @@ func (s *fakeSource) Adverts(record.NodeID) ([]record.Advert, bool) {
 	return make([]record.Advert, s.devices), true
 }
 
-// newAdvertiser returns an advertiser whose gateways serve only the advert RPC of earlier releases.
+// newAdvertiser returns an advertiser whose gateways reply to the advert of a single device.
 func newAdvertiser(
 	t *testing.T, s Source, answer func(gateway record.NodeID, q wire.FeatureAdvert) wire.AdvertReply,
 ) *Advertiser {
@@ -62,19 +62,5 @@ func TestAdvertsAreRenewedAtTheShortestInterval(t *testing.T) {
 		if interval := a.Renew(); interval != c.want || source.interval != c.want {
 			t.Errorf("%+v: the interval is %d ms, and the adverts are made for %d ms", c, interval, source.interval)
 		}
-	}
-}
-
-func TestOlderGatewayGetsOnlyTheFirstDevice(t *testing.T) {
-	gateway := make(chan wire.FeatureAdvert, 1)
-	a := newAdvertiser(t, &fakeSource{devices: 2}, func(_ record.NodeID, q wire.FeatureAdvert) wire.AdvertReply {
-		gateway <- q
-		return wire.AdvertReply{}
-	})
-	if !a.advertise(t.Context(), &gatewayLink{}) {
-		t.Fatal("the advert was not accepted")
-	}
-	if q := <-gateway; q.More != nil {
-		t.Error("the advert has a field that the gateway would reject")
 	}
 }

@@ -47,9 +47,6 @@ func Keep(e *env.Env, l *lease.Lease, data owed.Lease) {
 func isUndelivered(ctx context.Context, e *env.Env, ref record.Ref) (bool, error) {
 	draws, err := wire.ReadFacts[account.Draw](ctx, e.Keepers,
 		wire.FactsRequest{Kind: account.FactDraw, Of: []record.Ref{ref}})
-	if wire.IsUnknownRPC(err) {
-		return false, nil
-	}
 	return err == nil && draws[0].IsOpen() && !draws[0].Delivered, err
 }
 

@@ -112,8 +112,7 @@ func (s *peerSet) search(ctx context.Context) {
 	}
 }
 
-// dialHolders runs one round. It ignores errors, because the gateway can supply every blob. An older gateway does not
-// know the RPC.
+// dialHolders runs one round. It ignores errors, because the gateway can supply every blob.
 func (s *peerSet) dialHolders(ctx context.Context, dialled map[record.NodeID]bool) {
 	ctx, cancel := context.WithTimeout(ctx, holdersTimeout)
 	defer cancel()
