@@ -146,7 +146,7 @@ var libraryOwners = map[string]string{
 	"github.com/urfave/cli/v2": "cli cli/internal/httpflags cli/ledgercmd cli/localnode cli/marketcmd cli/nodeweb " +
 		"cli/servecmd cli/term",
 	"C": "", // Drivers are loaded at run time.
-	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
+	"testing": "gpu/kerneltest gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
 		"cli/internal/proctest wasm-examples/trial mesh/gateway/internal/envtest " +
 		"mesh/provider/internal/envtest",
 	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service sandbox/sandboxtest " +

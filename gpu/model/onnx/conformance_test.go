@@ -37,8 +37,9 @@ domain whose inputs and outputs hold float32, float16, int8, uint8, int32, int64
 training operators. Cases with sequences or optional values as inputs or outputs count as failures. Of the %d other
 cases, %d pass.
 
-Each case runs twice in one session, so the replay of a trace is checked too. The tolerance is 1e-3 relative and 1e-6
-absolute. A case is listed under its graph's last operator. The two wrong results come from Resize with align_corners,
+Each case runs twice in one session, so the replay of a trace is checked too. The tolerance is 1e-5 relative and 2e-6
+absolute. Window functions and bicubic GridSample get ONNX's own 1e-3 relative.
+A case is listed under its graph's last operator. The two wrong results come from Resize with align_corners,
 where the runner uses the rounded output size as PyTorch does.
 
 | operator | cases that pass | cases that fail |
@@ -122,11 +123,15 @@ func (c operatorCase) run(t *testing.T, d onnx.Device) error {
 		return err
 	}
 	want, err := c.tensors(t, "output", model.Outputs)
+	relative := 1e-5
+	if name := filepath.Base(c.dir); strings.Contains(name, "window") || name == "test_gridsample_bicubic" {
+		relative = 1e-3
+	}
 	for run := 0; run < 2 && err == nil; run++ {
 		var have []onnx.Tensor
 		have, err = session.Run(inputs...)
 		for i := range have {
-			err = errors.Join(err, compare(have[i], want[i], 1e-3, 1e-6))
+			err = errors.Join(err, compare(have[i], want[i], relative, 2e-6))
 		}
 	}
 	return err
