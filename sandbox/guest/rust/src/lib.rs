@@ -15,7 +15,7 @@ mod notes;
 pub mod op;
 mod split;
 
-pub use abi::{BY_ROW, CAUSAL, COMMAND_SIZE, GELU, HALVES, MAX_COMMANDS, RELU, SILU, TRANS_A, TRANS_B};
+pub use abi::{BY_ROW, CAUSAL, COMMAND_SIZE, FLAG_GELU, FLAG_RELU, FLAG_SILU, HALVES, MAX_COMMANDS, TRANS_A, TRANS_B};
 pub use abi::{TYPE_F32, TYPE_I32};
 pub use array::{Array, Plain};
 pub use call::{serve_call, Call};
