@@ -74,9 +74,10 @@ func (c *cluster) nameOf(id record.NodeID) string {
 	return ""
 }
 
-// TestRollingUpgrade makes a mesh with the release, and upgrades it one party at a time under load.
+// TestRollingUpgrade makes a mesh with the release, and upgrades it one party at a time under load. A service
+// sleeps through that, and keeps its state.
 //
-// Slow: It restarts each process of a mesh under load.
+// Slow: It waits for the service to fall asleep, and restarts each process of a mesh under load.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	old := proctest.Release(t)
@@ -91,6 +92,11 @@ func upgradeFrom(t *testing.T, old string) {
 	c.addProvider("p2")
 	c.AddTenant("t1", 1000)
 	c.AddTenant("t2", 1000)
+	counter := c.WriteFile("counter.wasm", meshtest.DurableCounter(1))
+	service := c.Run("t2", "submit", counter, "--service", "--max-total", "10", "-o", "name")
+	c.Run("t2", "call", service, "--data", "before")
+	time.Sleep(wire.SleepAfter)
+	c.AwaitOutput("asleep", "t2", "job", "get", service)
 	upgraded := map[string]bool{}
 	upgrade := func(name string) {
 		c.SetProgram(name, proctest.Meshctl(t))
@@ -126,6 +132,10 @@ func upgradeFrom(t *testing.T, old string) {
 	c.CompareJSON("released", "new")
 	upgrade("t2")
 	c.Retry("a", "mesh", "upgrade")
+	if reply := c.Run("t2", "call", service, "--data", "after"); reply != "\x02\x00\x00\x00\x00\x00\x00\x00after" {
+		t.Errorf("the service answers its second call with %q", reply)
+	}
+	c.Run("t2", "job", "cancel", service)
 	// The upgraded mesh must survive the loss of a gateway.
 	time.Sleep(2 * time.Second)
 	long.Go(func() { load.submit("t2", load.long) })
