@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -76,6 +77,7 @@ func (t commands) bench(c *cli.Context) error {
 	if limit < time.Millisecond || limit > 15*time.Second {
 		return term.Usage("", "bench: --time: %v: must be between 1ms and 15s", limit)
 	}
+	handover.Report(c.Context, "bench", device, limit)
 	if c.Bool("report") {
 		return t.benchReport(c, device, limit)
 	}

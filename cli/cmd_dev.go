@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -72,6 +73,7 @@ func (t commands) dev(c *cli.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("dev: %w", err)
 	}
+	handover.Report(c.Context, "dev", d.dir)
 	defer func() {
 		d.stop()
 		fmt.Fprintf(t.Err,

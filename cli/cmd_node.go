@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/bundled"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/presence"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -320,6 +321,7 @@ func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config)
 		return err
 	}
 	fmt.Fprintln(t.Err, "single-node mode: no mesh has been joined, so this node runs only your own jobs")
+	handover.Report(c.Context, "node", cfg)
 	r, err := u.Start(c.Context, s, cfg, idle > 0)
 	if err != nil {
 		return errors.Join(err, s.Release())
@@ -366,6 +368,7 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	}
 	cfg.Operator, cfg.Gauge = u.Key.ID(), startupBenchTime
 	cfg.Machine = new(provider.LocalMachine)
+	handover.Report(c.Context, "node", cfg)
 	r, err := localnode.Run(c.Context, s, key, m, cfg)
 	if err != nil {
 		return errors.Join(err, s.Release())

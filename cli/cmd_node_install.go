@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/service"
 	"idlemesh/cli/term"
@@ -256,6 +257,7 @@ func (t commands) install(c *cli.Context, s service.Service) error {
 			term.Prefix(term.CommandName(c)), s.Program)
 	}
 	t.Hint("service", "installing; a running service is drained first")
+	handover.Report(c.Context, "install", s)
 	if err := s.Install(); err != nil {
 		return &term.Refusal{Status: term.Status(err),
 			Text: term.Prefix(term.CommandName(c)) + "no service was installed: " + err.Error(),
@@ -282,6 +284,7 @@ func (t commands) nodeUninstall(c *cli.Context) error {
 	}
 	t.Hint("service", "stopping; waiting for running tasks to finish")
 	v := serviceView{Name: service.Name, State: "removed", System: s.System, File: s.File()}
+	handover.Report(c.Context, "uninstall", s)
 	if err := s.Uninstall(); errors.Is(err, service.ErrNotInstalled) {
 		v.State = "absent"
 		t.State("service",

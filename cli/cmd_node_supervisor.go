@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/service"
 	"idlemesh/cli/term"
@@ -123,6 +124,7 @@ func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (nex
 		return "", err
 	}
 	grace := s.c.Duration("drain")
+	handover.Report(ctx, "drain", grace)
 	nodeCtx, stopNode := context.WithCancel(context.WithoutCancel(ctx))
 	ctx, stopWatch := context.WithCancel(ctx)
 	var watch sync.WaitGroup

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/devicetest"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -38,12 +39,14 @@ func (t commands) doctorFull(c *cli.Context) error {
 		return term.Usage("meshctl doctor --join", "doctor: --full uses no network, so it excludes --join")
 	}
 	progress := &fullProgress{screen: term.NewScreen(t.Terminal)}
-	machine := machineChecks(c.Context, progress)
-	report, err := devicetest.Run(c.Context, devicetest.Config{
+	cfg := devicetest.Config{
 		Workers: sandbox.Config{Device: device}, Short: c.Bool("short"),
 		Module:   func(name string) ([]byte, error) { return jobspec.LoadBundled(c.Context, t.Terminal, name) },
 		Progress: progress.step, Finished: progress.finished,
-	})
+	}
+	handover.Report(c.Context, "doctor", cfg)
+	machine := machineChecks(c.Context, progress)
+	report, err := devicetest.Run(c.Context, cfg)
 	progress.screen.Close()
 	if err != nil && c.Context.Err() == nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/marketcmd"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
@@ -37,6 +38,7 @@ func (t commands) dryRun(
 	if t.Records {
 		s.Progress = t.ProgressRecords()
 	}
+	handover.Report(ctx, "quote", s.Request)
 	plan := marketcmd.Plan{Survey: survey, DeviceMemory: s.DeviceMemory}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -364,6 +365,7 @@ func (t Commands) postAs(c *cli.Context, e record.Entry, ready readyFunc) error 
 
 // send signs e with key, appends it to the ledger and prints it.
 func (t Commands) send(ctx context.Context, c *cli.Context, cl *client.Client, key identity.Key, e record.Entry) error {
+	handover.Report(ctx, "entry", key.ID(), e)
 	var at uint64
 	err := client.Retry(ctx, func() (err error) {
 		at, err = cl.AppendAs(ctx, key, e)

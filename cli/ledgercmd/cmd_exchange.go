@@ -19,6 +19,7 @@ import (
 
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/exchange/stripepay"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -204,6 +205,7 @@ func (t Commands) exchangeRun(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		handover.Report(ctx, "exchange", cfg.API, x.DailyLimit, l.Addr().String(), l)
 		x.Log.Info("started", "at", l.Addr(), "webhook", terms.URL+exchange.WebhookPath,
 			"events", strings.Join(stripepay.Events(), ","))
 		return serveExchange(ctx, x, l)

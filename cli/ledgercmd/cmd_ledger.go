@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/internal/members"
 	"idlemesh/cli/jobspec"
@@ -152,6 +153,7 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 				"ledger query: a job's attestations precede its leases, so they cannot be followed")
 		}
 		if q.Follow {
+			handover.Report(ctx, "follow", q)
 			return t.printRows(ctx, c, src, src.Query(ctx, q), true)
 		}
 		return t.printMatches(ctx, c, src, q)
@@ -264,6 +266,7 @@ func (t Commands) ledgerTail(c *cli.Context) error {
 		}
 		q := wire.QueryRequest{From: head.Size - min(uint64(n), head.Size), Size: head.Size}
 		if q.Follow = c.Bool("follow"); q.Follow {
+			handover.Report(ctx, "follow", q)
 			return t.printRows(ctx, c, src, src.Query(ctx, q), true)
 		}
 		if q.From == q.Size {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
 	"idlemesh/ledger"
@@ -41,6 +42,7 @@ func (t Commands) ledgerArchive(c *cli.Context, args []string) error {
 	if v.Dir, err = filepath.Abs(args[0]); err != nil {
 		return err
 	}
+	handover.Report(c.Context, "archive", v.Dir, until)
 	scr := term.NewScreen(t.Terminal)
 	progress := func(done, total uint64) { scr.At("archive", done, total, fmt.Sprintf("%d of %d entries", done, total)) }
 	err = onOwnLedger(c, func(ctx context.Context, cl *client.Client, id record.NodeID) error {

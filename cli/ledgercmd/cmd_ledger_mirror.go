@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -63,10 +64,12 @@ func (t Commands) ledgerMirror(c *cli.Context, args []string) error {
 			if v.Fetched > 0 {
 				fmt.Fprintf(t.Err, "%d entries\n", v.Head.Size)
 			}
+			pause := c.Duration("every")
+			handover.Report(ctx, "follow", pause)
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-time.After(c.Duration("every")):
+			case <-time.After(pause):
 			}
 		}
 	})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/alert"
@@ -59,6 +60,7 @@ func (t Commands) watchAlerts(c *cli.Context) error {
 	t.State("alerts", "sending as configured in "+localnode.AlertsFile(home)+", until Ctrl-C")
 	restore := t.OutliveLogReader()
 	defer restore()
+	handover.Report(c.Context, "follow", home)
 	localnode.WatchAlerts(c.Context, home, slog.New(term.NewEventLog(t.Err)))
 	return nil
 }

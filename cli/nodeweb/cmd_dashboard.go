@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/dashboard"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/httpflags"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -59,14 +60,15 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 		return err
 	}
 	defer s.Close()
-	pages := dashboard.New(localnode.User{Home: home, Key: key},
-		dashboard.Config{Policy: c.String("policy"), Commands: homeCommands{home}})
+	cfg := dashboard.Config{Policy: c.String("policy"), Commands: homeCommands{home}}
+	pages := dashboard.New(localnode.User{Home: home, Key: key}, cfg)
 	serve := func(ctx context.Context, _ *client.Client) error {
 		t.State("dashboard",
 			"serving at the link below; keep it private, because it acts for your account · Ctrl-C stops")
 		if err := printLink(c, t, s.OwnerURL("/")); err != nil {
 			return err
 		}
+		handover.Report(ctx, "dashboard", cfg)
 		return pages.Run(ctx, s)
 	}
 	// Start without connecting to the mesh, so that the owner can reclaim the machine even if no gateway is

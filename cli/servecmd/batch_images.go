@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/filebatch"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
@@ -78,6 +79,7 @@ func (r *itemRequests) generateImage(ctx context.Context, items []filebatch.Item
 	if r.truncate {
 		fields["truncate"] = true
 	}
+	handover.Report(ctx, "request", fields)
 	request, _ := json.Marshal(fields) // The guidance has been checked, so it is a finite number.
 	body, err := r.api.Post(ctx, "/v1/images/generations", "application/json", bytes.NewReader(request))
 	if refusal, ok := errors.AsType[*web.Error](err); ok && refusal.Code == openai.CodeRejectedImage {

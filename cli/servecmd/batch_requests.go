@@ -17,6 +17,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/filebatch"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
@@ -132,6 +133,7 @@ func (r *itemRequests) batchModel(replicas int) filebatch.Model {
 
 func (r *itemRequests) post(ctx context.Context, route string, request map[string]any, response any) error {
 	request["model"] = r.model.Name
+	handover.Report(ctx, "request", route, request)
 	body, err := json.Marshal(request)
 	if err == nil {
 		body, err = r.api.Post(ctx, route, "application/json", bytes.NewReader(body))
@@ -213,6 +215,7 @@ func (r *itemRequests) transcribe(ctx context.Context, items []filebatch.Item) (
 	} {
 		_ = form.WriteField(field[0], field[1]) // Writes to a buffer cannot fail.
 	}
+	handover.Report(ctx, "request", frame.String())
 	head := io.LimitReader(&frame, int64(frame.Len()))
 	_ = form.Close()
 	upload := io.MultiReader(head, file, &frame)

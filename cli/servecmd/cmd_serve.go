@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/httpflags"
 	"idlemesh/cli/internal/lender"
 	"idlemesh/cli/internal/pricing"
@@ -168,6 +169,7 @@ func (s *server) run(ctx context.Context) error {
 	if err := s.printURLs(); err != nil {
 		return err
 	}
+	handover.Report(ctx, "serve", s.cfg, s.mesh.Terms, api.FetchImages, api.Ignore)
 	// The pool outlives ctx, because in-flight requests still need it.
 	poolCtx, stopPool := context.WithCancel(context.WithoutCancel(ctx))
 	var work sync.WaitGroup

@@ -15,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/lender"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -110,6 +111,7 @@ func (t Commands) withSession(
 	}
 	launch = orphans.Before(launch)
 	cfg := replica.Config{Max: c.Int("max-replicas"), Demand: &mesh, Log: slog.New(warningsOnly{log})}
+	handover.Report(ctx, "replicas", mesh.Terms, cfg.Max)
 	s := session{o.model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{o.model} }, launch, cfg)}
 	stopLending := lender.Start(lender.Dir(home, cl), s.pool, cfg.Log)
 	poolCtx, stopPool := context.WithCancel(ctx)
@@ -207,6 +209,7 @@ var errTooLong = errors.New("the prompt is too long")
 
 // complete runs a request, and passes each token's text to a callback. That text may end within a UTF-8 character.
 func (s session) complete(ctx context.Context, r protocol.Request, onText func([]byte)) (a completion, err error) {
+	handover.Report(ctx, "request", r)
 	r.Time = time.Now().Unix()
 	group, err := s.pool.Submit(s.model.Name, "", []protocol.Request{r}, func(apikey.Picocredits) error { return nil })
 	if errors.Is(err, replica.ErrTooLarge) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/serving/apikey"
@@ -79,7 +80,9 @@ func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 		}
 		cfg.Certificate = &cert
 	}
-	s, err := web.Listen(c.String("http"), cfg)
+	addr := c.String("http")
+	handover.Report(c.Context, "http", addr, cfg)
+	s, err := web.Listen(addr, cfg)
 	if errors.As(err, new(*net.AddrError)) {
 		return nil, term.Usage("", "%s--http: %q: expected HOST:PORT, such as 127.0.0.1:8080",
 			command, c.String("http"))
