@@ -103,11 +103,17 @@ func (o outcome) exportFailure() error {
 }
 
 // checkLatest returns an error if no task has outputs, and warns of those that the job's --verify does not cover.
-func (t commands) checkLatest(o outcome) error {
+func (t commands) checkLatest(c *cli.Context, o outcome) error {
 	id := o.info.Job.JobID()
-	if o.info.Terms.Check == record.CheckAll && slices.ContainsFunc(o.tasks, func(x taskOutcome) bool {
+	isUnfinished := slices.ContainsFunc(o.tasks, func(x taskOutcome) bool {
 		return x.exported || o.info.Ended == 0 && x.Receipt != nil
-	}) {
+	})
+	switch {
+	case !isUnfinished || o.info.Terms.Check != record.CheckAll || c.Bool("unverified"):
+	case c.Bool("latest"):
+		return term.Usage("add --unverified to take them anyway",
+			"job result: %s was submitted with --verify, which does not cover the outputs of --latest", id)
+	default: // A sleeping service has no other result to ask for.
 		t.State("warning", "these outputs have not been verified; --verify covers only the result of a finished job")
 	}
 	switch {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -48,6 +49,10 @@ func (t commands) jobCommand() *cli.Command {
 			&cli.BoolFlag{
 				Name:  "latest",
 				Usage: "Use the latest checkpoint of a job that is running, or that did not reach its end",
+			},
+			&cli.BoolFlag{
+				Name:  "unverified",
+				Usage: "Take the checkpoint of a job with --verify, although that check does not cover it",
 			},
 			&cli.StringSliceFlag{
 				Name: "include", KeepSpace: true,
@@ -403,17 +408,23 @@ func (t commands) jobWait(ctx context.Context, c *cli.Context, cl *client.Client
 
 // jobLogs prints the output of finished tasks. With --follow it also streams the output of running tasks.
 func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
+	encoded := c.String("output") == "json" || c.String("output") == "yaml"
 	if info.Ended == 0 && c.Bool("follow") {
+		handover.Report(ctx, "follow", info.Job)
 		scr := &term.Screen{T: t.Terminal, Off: true}
 		f := newFollower(t, scr, info.Terms.Shards)
 		f.isElasticPool = cl.IsElasticPool(ctx, info.Terms)
 		f.isDurable = info.Terms.IsDurable()
+		f.quiet = encoded
 		if err := f.watch(ctx, cl, info.Job); err != nil {
 			return err
 		}
 		o, err := gather(ctx, cl, info.Job, f.end)
 		if err != nil {
 			return err
+		}
+		if encoded {
+			return t.logRows(ctx, c, cl, o)
 		}
 		if err := t.printRemainingOutput(ctx, cl, f, o); err != nil {
 			return err
@@ -424,7 +435,7 @@ func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client
 	if err != nil {
 		return err
 	}
-	if f := c.String("output"); f == "json" || f == "yaml" {
+	if encoded {
 		return t.logRows(ctx, c, cl, o)
 	}
 	if info.IsAsleep() {

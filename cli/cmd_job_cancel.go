@@ -52,7 +52,7 @@ func (t commands) jobCancelCommand() *cli.Command {
 func (t commands) jobStop(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
 	id := info.Job.JobID()
 	if info.Ended == 0 && info.Terms.Check == record.CheckAll {
-		return term.Usage("meshctl job cancel "+id+", then meshctl job result "+id+" --latest",
+		return term.Usage("meshctl job cancel "+id+", then meshctl job result "+id+" --latest --unverified",
 			"job stop: %s was submitted with --verify, which does not cover the outputs of a checkpoint", id)
 	}
 	if info.Ended == 0 {

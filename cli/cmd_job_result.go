@@ -18,6 +18,9 @@ import (
 )
 
 func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
+	if err := term.RequireFlag(c, "unverified", "latest"); err != nil {
+		return err
+	}
 	latest := c.Bool("latest") || info.IsAsleep()
 	if info.Ended == 0 && !latest {
 		id := info.Job.JobID()
@@ -38,7 +41,7 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 		discard, err := t.exportCheckpoints(ctx, c, cl, o)
 		defer discard()
 		if err == nil && latest {
-			err = t.checkLatest(o)
+			err = t.checkLatest(c, o)
 		}
 		if err != nil {
 			return err

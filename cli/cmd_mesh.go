@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -139,6 +140,7 @@ func (t commands) meshInit(c *cli.Context) error {
 			return term.Usage("", "mesh init: --invited-only needs --level %d or higher", record.LevelCommerce)
 		}
 	}
+	handover.Report(c.Context, "mesh", m)
 	if err := localnode.InitMesh(dir, host, m, m.Params.AllowSimulated); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/members"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -67,6 +68,7 @@ func join(c *cli.Context, where string) (u localnode.User, err error) {
 		u.Home, u.Key, err = localnode.HomeAndKey(c)
 	}
 	if err == nil {
+		handover.Report(c.Context, "join", u.Name)
 		err = u.Join(c.Context, where)
 	}
 	return u, err

@@ -91,6 +91,11 @@ func (t commands) parameters(c *cli.Context, args []string) (err error) {
 	}
 	now := record.At(time.Now())
 	if len(args) == 0 {
+		err := term.RefuseFlags(c, "approve approval approval-out from", "applies only to a change",
+			"name the change as KEY=VALUE")
+		if err != nil {
+			return err
+		}
 		return t.showParameters(c, s, file, now)
 	}
 	change := record.Change{

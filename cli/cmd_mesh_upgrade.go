@@ -43,6 +43,11 @@ type upgradeView struct {
 }
 
 func (t commands) upgrade(ctx context.Context, c *cli.Context, cl *client.Client) error {
+	if c.Bool("dry-run") {
+		if err := term.RefuseFlags(c, "force", "cannot be used with --dry-run", "leave one of them out"); err != nil {
+			return err
+		}
+	}
 	level, err := cl.Level(ctx)
 	if err != nil {
 		return err

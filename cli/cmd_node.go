@@ -148,6 +148,9 @@ func (t commands) nodeRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := checkNodeFlags(c, cfg); err != nil {
+		return err
+	}
 	t.noteMissingLayers()
 	dir, key, err := localnode.HomeAndKey(c)
 	if err != nil {
@@ -302,6 +305,13 @@ func checkDevice(name string) error {
 // runEmbedded implements `meshctl node run` when no mesh has been joined. One node acts as gateway, ledger replica
 // and provider.
 func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config) error {
+	if err := refuseHub(c, "applies only to a gateway of a mesh; a single node reads your files"); err != nil {
+		return err
+	}
+	err := term.RefuseFlags(c, "raft-timeout", "applies only to a keeper of a mesh", "leave it out")
+	if err != nil {
+		return err
+	}
 	own := localnode.EmbeddedConfig()
 	cfg.Gateway, cfg.Keeper, cfg.Provider = true, true, true
 	cfg.Hub = "" // The tenant's files are on this machine.
@@ -344,8 +354,8 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err := resolveRoles(&cfg, key.ID(), m.Value); err != nil {
 		return err
 	}
-	if cfg.Backups != "" && !cfg.Keeper {
-		return term.Usage("meshctl ledger mirror DIR --follow", "node run: --backup: only a keeper has a ledger to back up")
+	if err := checkRoleFlags(c, cfg); err != nil {
+		return err
 	}
 	if cfg.Keeper {
 		if err := localnode.CheckLedgerNotLost(u.Home, m, time.Now()); err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -135,10 +136,11 @@ func (t commands) nodeInstall(c *cli.Context, passed []cli.Flag) error {
 	if err != nil {
 		return err
 	}
-	if _, err := t.nodeConfig(c); err != nil { // Report invalid flags now, not in the service's log at every restart.
+	cfg, err := t.nodeConfig(c) // Report invalid flags now, not in the service's log at every restart.
+	if err != nil {
 		return err
 	}
-	if err := checkDrain(c); err != nil {
+	if err := cmp.Or(checkDrain(c), checkProviderFlags(c), checkNodeFlags(c, cfg)); err != nil {
 		return err
 	}
 	args, err := flagArgs(c, passed)
@@ -247,7 +249,9 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 	if addr, _, err := localnode.ParseJoin(where); err == nil { // An invitation is a secret, and is not printed.
 		t.Hint("mesh", "joining "+addr)
 	}
-	return localnode.User{Home: profile, Key: key, Name: name}.Join(c.Context, where)
+	u := localnode.User{Home: profile, Key: key, Name: name}
+	handover.Report(c.Context, "join first", u.Name)
+	return u.Join(c.Context, where)
 }
 
 func (t commands) install(c *cli.Context, s service.Service) error {

@@ -56,6 +56,9 @@ func (s supervisor) run(ctx context.Context) error {
 	if err := errors.Join(localnode.CheckDevices(c.String("device")), checkDrain(c)); err != nil {
 		return err
 	}
+	if err := checkProviderFlags(c); err != nil { // The steps below set --policy and --device themselves.
+		return err
+	}
 	localnode.AdoptPolicy(c, s.log)
 	device, gpuErr, err := s.chooseDevice(ctx)
 	for ; err == nil && device != "" && ctx.Err() == nil; gpuErr = nil {
@@ -76,10 +79,9 @@ func checkDrain(c *cli.Context) error {
 func (s supervisor) chooseDevice(ctx context.Context) (device string, gpuErr, err error) {
 	c := s.c
 	want := c.String("device")
-	sells := c.Bool("provider") || !c.Bool("gateway") && !c.Bool("keeper") && !c.Bool("witness")
 	names := strings.Split(want, ",")
 	named := slices.ContainsFunc(names, localnode.IsCUDA)
-	if !named && (want != "auto" || !sells || localnode.CountGPUs() == 0) {
+	if !named && (want != "auto" || !sells(c) || localnode.CountGPUs() == 0) {
 		return want, nil, nil
 	}
 	device, err = localnode.FindGPUs(ctx, want, s.log)

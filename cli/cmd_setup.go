@@ -88,6 +88,9 @@ func (t commands) setup(c *cli.Context) error {
 	if term.IsTerminal(t.In) && !c.Bool("no-input") {
 		q.answers = bufio.NewReader(t.In)
 	}
+	if err := refuseOverriddenFlags(c, s); err != nil {
+		return err
+	}
 	if err := q.join(s); err != nil {
 		return err
 	}
@@ -181,9 +184,16 @@ func (q prompter) join(s service.Service) error {
 	if err != nil {
 		return err
 	}
-	return q.ask("join", fmt.Sprintf("Mesh to join (an invitation or ADDR#MESHID from its operator) [%s]:",
-		cmp.Or(name, "none")),
-		func(where string) error { return q.t.joinFirst(q.c, s, where) })
+	joins := false
+	question := fmt.Sprintf("Mesh to join (an invitation or ADDR#MESHID from its operator) [%s]:", cmp.Or(name, "none"))
+	err = q.ask("join", question, func(where string) error {
+		joins = where != ""
+		return q.t.joinFirst(q.c, s, where)
+	})
+	if err != nil || joins {
+		return err
+	}
+	return term.RefuseFlags(q.c, "name", "applies only when joining with an invitation", "meshctl account name NAME")
 }
 
 // policy asks for the provider's minimum price and selling hours, and writes them to the policy file at path. It
@@ -307,6 +317,27 @@ func (q prompter) keepInstalledSettings(s *service.Service) error {
 			q.t.State("warning", fmt.Sprintf("the service's --%s=%s takes precedence over the settings of setup; "+
 				"to remove it, run meshctl node install with only the other flags", name, value))
 		}
+	}
+	return nil
+}
+
+// refuseOverriddenFlags refuses the settings that the home's installed service would override with its own flags.
+func refuseOverriddenFlags(c *cli.Context, s service.Service) error {
+	args, _, err := s.InstalledSettings()
+	if err != nil || !sameFile(flagValue(args, "home"), s.Home) {
+		return nil // If the service's flags cannot be read, replacing the service reports that.
+	}
+	home, err := localnode.Home(c)
+	if err != nil {
+		return err
+	}
+	const next = "run meshctl node install with only the service's other flags, and then setup again"
+	if file := flagValue(args, "policy"); file != "" && !sameFile(file, localnode.PolicyFile(home)) {
+		return term.RefuseFlags(c, "floor hours zone memory reclaim-on own-kernels",
+			"would not reach the installed service, which reads the policy in "+file, "edit that file, or "+next)
+	}
+	if floor := flagValue(args, "floor"); floor != "" {
+		return term.RefuseFlags(c, "floor", "would not reach the installed service, which has --floor="+floor, next)
 	}
 	return nil
 }

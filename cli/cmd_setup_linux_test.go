@@ -64,6 +64,28 @@ func TestSetupKeepsTheFlagsOfAnInstalledService(t *testing.T) {
 		t.Errorf("the same home: printed %q and installed\n%s", stderr, unit)
 	}
 
+	// A setting that the installed flags would override is refused.
+	refusal := func(name string) error {
+		flags := new(flag.FlagSet)
+		flags.String("home", home, "")
+		flags.String(name, "", "")
+		if err := flags.Set(name, "1"); err != nil {
+			t.Fatal(err)
+		}
+		return refuseOverriddenFlags(cli.NewContext(cli.NewApp(), flags, nil), old)
+	}
+	if floor, hours := refusal("floor"), refusal("hours"); term.Status(floor) != 2 || hours != nil {
+		t.Errorf("a service with --floor: --floor gives %v, and --hours %v", floor, hours)
+	}
+	withPolicy := nodeService("/old/meshctl", home, time.Hour)
+	withPolicy.Args = append(withPolicy.Args, "--gateway=true", "--policy=/elsewhere.yaml")
+	if err := withPolicy.Install(); err != nil {
+		t.Fatal(err)
+	}
+	if err := refusal("hours"); term.Status(err) != 2 {
+		t.Errorf("a service with another policy: --hours gives %v", err)
+	}
+
 	unit, stderr = setup(nodeService("/new/meshctl", t.TempDir(), serviceDrain))
 	if strings.Contains(unit, "--gateway") || !strings.Contains(stderr, "--gateway") {
 		t.Errorf("another home: printed %q and installed\n%s", stderr, unit)

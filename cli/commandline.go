@@ -124,6 +124,10 @@ func (p *permuter) flag(a []string) (int, error) {
 	if !hasValue {
 		value, consumed = a[1], 2
 	}
+	if value == "" && into == &p.flags && namesFile(f) {
+		return 0, term.Usage("give a path, or leave the flag out",
+			"%s--%s: the path is empty", term.Prefix(p.line.name), name)
+	}
 	if _, ok := f.(*cli.DurationFlag); ok { // urfave/cli reads only Go's spelling of a duration.
 		d, err := humanize.ParseDuration(value)
 		if err != nil {
@@ -133,6 +137,15 @@ func (p *permuter) flag(a []string) (int, error) {
 	}
 	*into = append(*into, dashed+"="+value)
 	return consumed, nil
+}
+
+// namesFile reports whether a flag takes a path. Commands treat an empty path like a missing flag, so an unset shell
+// variable would make --approval-out submit the entry, or --http-cert serve plain HTTP. An empty --policy has a
+// meaning: the node then does not adopt the home's policy.
+func namesFile(f cli.Flag) bool {
+	doc, ok := f.(cli.DocGenerationFlag)
+	isPath := func(placeholder string) bool { return strings.Contains(doc.GetUsage(), placeholder) }
+	return ok && f.Names()[0] != "policy" && slices.ContainsFunc([]string{"`FILE`", "`DIR`", "`PATH`"}, isPath)
 }
 
 func findFlag(flags []cli.Flag, name string) cli.Flag {

@@ -32,7 +32,20 @@ func (d *Options) Check(t term.Terminal) error {
 func (d *Options) FitTo(ctx context.Context, cl *client.Client) error {
 	j := d.job()
 	defer d.update(j)
-	return d.fitter.Fit(ctx, cl, j)
+	if err := d.fitter.Fit(ctx, cl, j); err != nil {
+		return err
+	}
+	return d.checkPoolLimits()
+}
+
+// checkPoolLimits refuses retries and preemptions for a pool that is not elastic, which only the fitter can tell.
+func (d *Options) checkPoolLimits() error {
+	asksForRestarts := d.hasRetries && d.Retries > 0 || d.hasPreemptions && d.Preemptions > 0
+	if !d.Pool || d.Elastic || !asksForRestarts {
+		return nil
+	}
+	return term.Usage("leave them out, or use --shards for independent tasks",
+		"submit: --retries and --max-preemptions cannot be used with this --pool, which ends when it loses a task")
 }
 
 // job returns the fitter's view of the options. That view shares the options' request, and update copies back the rest.

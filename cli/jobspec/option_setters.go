@@ -136,11 +136,13 @@ func setAudit(d *Options, s Setting) (err error) {
 }
 
 func setRetries(d *Options, s Setting) (err error) {
+	d.hasRetries = true
 	d.Retries, err = Count(s.Text)
 	return err
 }
 
 func setPreemptions(d *Options, s Setting) (err error) {
+	d.hasPreemptions = true
 	d.Preemptions, err = Count(s.Text)
 	return err
 }

@@ -62,6 +62,8 @@ type Options struct {
 	providerPrefixes []string       // IDs or ID prefixes of --provider
 	auditorPrefixes  []string       // ID prefixes of the --audit keepers
 	hasClass         bool           // whether --class is set
+	hasRetries       bool           // whether --retries is set
+	hasPreemptions   bool           // whether --max-preemptions is set
 	public           bool           // whether all inputs are public
 	hidden           bool           // whether input directories include their hidden files
 	links            client.Links   // of input directories

@@ -41,6 +41,11 @@ func (t Commands) Approved(c *cli.Context, e record.Entry, ready readyFunc) erro
 		return err
 	}
 	if out := c.String("approval-out"); out != "" {
+		err := term.RefuseFlags(c, "approval", "cannot be used with --approval-out, which submits nothing",
+			"pass the approvals to the keeper that submits, with --approve")
+		if err != nil {
+			return err
+		}
 		return writeApproval(out, dir, e)
 	}
 	for _, path := range c.StringSlice("approval") {

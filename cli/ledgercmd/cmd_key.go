@@ -241,6 +241,11 @@ func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 	by, key := signer, identity.Key{}
 	if c.IsSet("recovery") {
 		by = recoveryKey
+		err := term.RefuseFlags(c, "node", "cannot be used with --recovery, because the recovery key signs",
+			"leave out --node, and name the node as ACCOUNT")
+		if err != nil {
+			return err
+		}
 		if len(args) == 0 {
 			return term.Usage("meshctl key revoke --help", "key revoke: ACCOUNT is required with --recovery")
 		}

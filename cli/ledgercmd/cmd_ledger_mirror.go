@@ -46,6 +46,9 @@ func (t Commands) ledgerMirror(c *cli.Context, args []string) error {
 	if c.Duration("every") < 100*time.Millisecond {
 		return term.Usage("", "ledger mirror: --every: must be at least 100ms")
 	}
+	if err := term.RequireFlag(c, "every", "follow"); err != nil {
+		return err
+	}
 	return t.anonymously(c, func(ctx context.Context, src ledgerview.Source) error {
 		r, err := openMirror(args[0], src.Mesh())
 		if err != nil {

@@ -36,10 +36,7 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		if done, err := t.Encode(c, proofView{Index: p.Index, Size: p.Head.Size, Proof: string(text)}); done {
-			return err
-		}
-		return t.writeProof(c, text)
+		return t.writeProof(c, text, proofView{Index: p.Index, Size: p.Head.Size, Proof: string(text)})
 	})
 }
 
@@ -71,6 +68,11 @@ func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n 
 
 // proveCOSE writes a COSE Receipt, which a keeper signs on request.
 func (t Commands) proveCOSE(ctx context.Context, c *cli.Context, src ledgerview.Source, index uint64) error {
+	err := term.RefuseFlags(c, "witnesses", "cannot be used with --cose, because a COSE Receipt has no cosignatures",
+		"leave out --cose")
+	if err != nil {
+		return err
+	}
 	cl, ok := src.(*client.Client)
 	if !ok {
 		return term.Usage("",
@@ -80,18 +82,20 @@ func (t Commands) proveCOSE(ctx context.Context, c *cli.Context, src ledgerview.
 	if err != nil {
 		return err
 	}
-	if done, err := t.Encode(c, proofView{Index: index, Size: proven.Head.Size, Receipt: b}); done {
-		return err
-	}
-	if !c.IsSet("out") && term.IsTerminal(t.Out) {
+	format := c.String("output")
+	if !c.IsSet("out") && format != "json" && format != "yaml" && term.IsTerminal(t.Out) {
 		return term.Usage("", "ledger prove: a COSE Receipt is binary: add --out FILE")
 	}
-	return t.writeProof(c, b)
+	return t.writeProof(c, b, proofView{Index: index, Size: proven.Head.Size, Receipt: b})
 }
 
-func (t Commands) writeProof(c *cli.Context, b []byte) error {
+// writeProof writes a proof to --out or stdout. With -o json or -o yaml, stdout gets the view instead.
+func (t Commands) writeProof(c *cli.Context, b []byte, view proofView) error {
 	out := c.String("out")
 	if out == "" || out == term.StdinName {
+		if done, err := t.Encode(c, view); done {
+			return err
+		}
 		_, err := t.Out.Write(b)
 		return err
 	}
@@ -99,7 +103,8 @@ func (t Commands) writeProof(c *cli.Context, b []byte) error {
 		return fmt.Errorf("ledger prove: %w", term.PlainError(err))
 	}
 	t.Hint("check", "meshctl ledger verify "+term.ShellWord(out))
-	return nil
+	_, err := t.Encode(c, view)
+	return err
 }
 
 type proofView struct {

@@ -93,6 +93,9 @@ func (t Commands) ledgerStatement(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := term.RefuseEncoding(c, "as"); err != nil {
+		return err
+	}
 	as := c.String("as")
 	if as != "" && !slices.Contains([]string{"csv", "ledger", "beancount"}, as) {
 		return term.Usage("", "ledger statement: --as: unknown format %q: use csv, ledger or beancount", as)
@@ -205,6 +208,14 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 	since, until, err := period(c)
 	if err != nil {
 		return err
+	}
+	if err := term.RefuseEncoding(c, "as"); err != nil {
+		return err
+	}
+	if c.Args().Present() {
+		if err := term.RefuseFlags(c, "all", "cannot be used with a list of accounts", "leave one of them out"); err != nil {
+			return err
+		}
 	}
 	if as := c.String("as"); as != "" && as != "csv" {
 		return term.Usage("", "ledger report: --as: unknown format %q: use csv", as)

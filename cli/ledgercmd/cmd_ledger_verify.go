@@ -73,6 +73,17 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 		return term.Usage("meshctl ledger prove ENTRY --out FILE",
 			"ledger verify: --witnesses applies only to a single proof file")
 	}
+	if err := term.RequireFlag(c, "out", "rebuild"); err != nil {
+		return err
+	}
+	if c.Bool("consistency") {
+		err := term.RefuseFlags(c, "full rebuild unsigned",
+			"cannot be used with --consistency, which compares only two tree heads",
+			"run ledger verify again without --consistency")
+		if err != nil {
+			return err
+		}
+	}
 	switch {
 	case c.Bool("unsigned") && !c.IsSet("dir"):
 		return term.Usage("", "ledger verify: --unsigned requires --dir DIR")

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/exchange"
+	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/account"
@@ -168,6 +169,7 @@ func (t Commands) payout(c *cli.Context) error {
 		if terms.URL == "" {
 			return &term.Refusal{Status: 5, Text: "the operator pays withdrawals by hand", Next: "meshctl exchange show"}
 		}
+		handover.Report(ctx, "request", key.ID(), contact)
 		link, err := exchange.Ask(ctx, cl, key, terms, exchange.Request{Contact: contact})
 		if err != nil {
 			return err

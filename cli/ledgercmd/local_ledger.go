@@ -78,7 +78,17 @@ func meshFlag() cli.Flag {
 func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	if !c.IsSet("dir") {
 		return localnode.Connect(c, t.Terminal,
-			func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
+			func(ctx context.Context, cl *client.Client) error {
+				if err := checkSameMesh(c, cl.Mesh()); err != nil {
+					return err
+				}
+				return use(ctx, cl)
+			})
+	}
+	err := term.RefuseFlags(c, "follow", "cannot be used with --dir, because the copy is read only once",
+		"leave out --dir to follow the mesh")
+	if err != nil {
+		return err
 	}
 	f, err := openLocalLedger(c)
 	if err != nil {
@@ -205,4 +215,18 @@ func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 		return none, term.Unverified(term.Prefix(term.CommandName(c))+"mesh file "+path, err)
 	}
 	return localnode.WithMembers(m, path)
+}
+
+// checkSameMesh refuses a --mesh file of another mesh than the one whose keepers answer. Their answers are verified
+// with the keys of their own mesh, so the file would go unused. Verifying a tree head uses the file itself.
+func checkSameMesh(c *cli.Context, connected record.Signed[record.Mesh]) error {
+	if !c.IsSet("mesh") || c.Bool("consistency") {
+		return nil
+	}
+	trusted, err := trustedMesh(c)
+	if err != nil || trusted.Ref() == connected.Ref() {
+		return err
+	}
+	return term.RefuseFlags(c, "mesh", "names another mesh than the one that this home uses",
+		"add --dir with a copy of that mesh's ledger, or join that mesh")
 }

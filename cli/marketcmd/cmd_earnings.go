@@ -52,6 +52,9 @@ type earningsView struct {
 }
 
 func (t Commands) nodeEarnings(c *cli.Context, args []string) error {
+	if err := term.RefuseEncoding(c, "as"); err != nil {
+		return err
+	}
 	switch as, days := c.String("as"), c.Uint("days"); {
 	case as != "" && as != "csv":
 		return term.Usage("", "node earnings: --as: unknown format %q: use csv", as)

@@ -41,6 +41,11 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 		return err
 	}
 	if c.IsSet("link") {
+		err := term.RefuseFlags(c, "http http-host http-cert public-metrics policy",
+			"cannot be used with --link, which starts no server", "pass it to meshctl node run")
+		if err != nil {
+			return err
+		}
 		u, err := url.Parse(c.String("link"))
 		if err != nil || u.Host == "" {
 			return term.Usage("", "dashboard: --link: %q: expected a URL such as http://127.0.0.1:9100",

@@ -23,6 +23,11 @@ func Flags() []cli.Flag {
 	return httpflags.DashboardFlags("the dashboard, /healthz, /readyz and /metrics", "")
 }
 
+// CheckFlags refuses the settings of a server that the command line does not ask for.
+func CheckFlags(c *cli.Context) error {
+	return term.RequireFlag(c, "http-host http-cert public-metrics", "http")
+}
+
 // Start serves the dashboard, health checks and metrics until stop is called, if --http is set. It adds the metrics
 // hooks to cfg, so call it before starting the node.
 func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err error) {

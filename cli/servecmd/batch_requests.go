@@ -209,13 +209,14 @@ func (r *itemRequests) transcribe(ctx context.Context, items []filebatch.Item) (
 	// The form's last field is written empty, and the file is streamed in its place.
 	var frame bytes.Buffer
 	form := multipart.NewWriter(&frame)
-	for _, field := range [][2]string{
+	fields := [][2]string{
 		{"model", r.model.Name}, {"response_format", "verbose_json"}, {"language", r.language}, {"prompt", r.prompt},
 		{"temperature", fmt.Sprint(r.temperature)}, {"file", ""},
-	} {
+	}
+	handover.Report(ctx, "request", fields)
+	for _, field := range fields {
 		_ = form.WriteField(field[0], field[1]) // Writes to a buffer cannot fail.
 	}
-	handover.Report(ctx, "request", frame.String())
 	head := io.LimitReader(&frame, int64(frame.Len()))
 	_ = form.Close()
 	upload := io.MultiReader(head, file, &frame)

@@ -60,6 +60,9 @@ func (o addOptions) describePipeline(
 	if errors.Is(err, gguf.ErrFormat) {
 		return e, term.Usage(formatHint, "models add: %s: %s", source, term.Clean(err.Error()))
 	}
+	if err == nil && e.Pipeline.MaxTokens == 0 {
+		err = term.RefuseFlags(c, "context", "applies only to a language, embedding or reranking model", "leave it out")
+	}
 	if e.Task() == pipeline.Images && !c.IsSet("batch") { // An image takes too long to wait behind another.
 		batch = 1
 	}

@@ -73,6 +73,13 @@ func (t Commands) publishModel(c *cli.Context, args []string) error {
 	if _, err := readReplicaFlags(c); err != nil {
 		return err
 	}
+	if c.Bool("no-benchmark") || e.Pipeline != nil {
+		err := term.RefuseFlags(c, strings.Join(jobOptions, " "),
+			"applies to the replica of a language model's benchmark, and none will run", "leave it out")
+		if err != nil {
+			return err
+		}
+	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		p, err := t.publish(ctx, c, cl, e)
 		if p == nil {

@@ -99,13 +99,18 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 // readPrompt joins the arguments and whatever is piped in. It returns "" if the user is to type the prompts.
 func (t Commands) readPrompt(ctx context.Context, args []string, e encoding.Encoding) (string, error) {
 	prompt := strings.Join(args, " ")
+	var unusedEncoding error
+	if e != nil {
+		unusedEncoding = term.Usage("pipe the text in, or leave out --encoding",
+			"run: --encoding applies only to a file or a pipe on stdin")
+	}
 	if term.IsTerminal(t.In) {
-		return prompt, nil
+		return prompt, unusedEncoding
 	}
 	if f, ok := t.In.(*os.File); ok && prompt != "" {
 		// A socket or a device that a parent process has left open would never end.
 		if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() && info.Mode()&os.ModeNamedPipe == 0 {
-			return prompt, nil
+			return prompt, unusedEncoding
 		}
 	}
 	piped, err := t.readPiped(ctx)

@@ -46,7 +46,7 @@ func TestArraysGiveTheSameBytesEverywhere(t *testing.T) {
 
 	id := m.detach(reference("moved", rng.Uniform(512, 512), "-n", "5", "-steps", "300", "heat")...)
 	whole := m.latestJob(local).Tasks[0].Receipt.Usage
-	m.Retry(tenant, "job", "result", id, "--latest", "--output-dir", "snapshot")
+	m.Retry(tenant, "job", "result", id, "--latest", "--unverified", "--output-dir", "snapshot")
 	snapshot, err := array.Load(m.Path("snapshot", "result.npy"))
 	m.Check(err)
 	equal(t, "the size of the snapshot's output", snapshot.Size(), 512*512)

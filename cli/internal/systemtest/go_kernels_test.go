@@ -39,7 +39,7 @@ func TestRenderSurvivesItsProvider(t *testing.T) {
 	m.Run(local, request("submit", "--output-dir", "whole")...)
 	whole := m.latestJob(local).Tasks[0].Receipt.Usage
 	id := m.detach(request("--verify")...)
-	m.Retry(tenant, "job", "result", id, "--latest", "--output-dir", "snapshot")
+	m.Retry(tenant, "job", "result", id, "--latest", "--unverified", "--output-dir", "snapshot")
 	equal(t, "the format of the snapshot's output", m.ReadFile("snapshot/picture.png")[1:4], "PNG")
 	m.StopNode(provider, syscall.SIGKILL)
 	m.StartCPUProvider("second")

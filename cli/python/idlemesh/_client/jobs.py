@@ -282,7 +282,7 @@ class Job:
         # A download with a size limit may be incomplete, so meshctl erases nothing after one.
         max_size = sys.maxsize if keep else None
         flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
-        flags += meshctl.flags({"include": list(include)})
+        flags += meshctl.flags({"include": list(include), "unverified": latest})
         _, stderr = meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
         for notice in messages.split(stderr)[1]:
             if notice["code"] == CODE_LEFTOVER_FILES:
