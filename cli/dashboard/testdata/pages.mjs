@@ -136,7 +136,6 @@ await sees('.problem', 'does not use the input model');
 await until(() => errors.length);
 assert.match(errors.pop(), /status of 400/); // Chromium logs every refused request.
 await page.locator('[name=input]').setInputFiles([]);
-await page.getByLabel(/^Mount /).fill('');
 await press('Submit');
 await sees('h1', 'hello');
 await sees('#results pre', /hello/i);
