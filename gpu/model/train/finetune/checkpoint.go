@@ -56,7 +56,11 @@ func (d *inputDigests) addModel(model *gguf.File, parameters []weights.Tensor) e
 	})
 	types := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(model.Tensors)) {
-		fmt.Fprintln(types, name, uint32(model.Tensors[name].Type))
+		// Converting a model widens its small tensors without changing them, so one matrix stands for all floats.
+		t := model.Tensors[name].Type
+		if name == "token_embd.weight" || t != gguf.F32 && t != gguf.F16 && t != gguf.BF16 {
+			fmt.Fprintln(types, name, uint32(t))
+		}
 	}
 	d.Layout, d.Norm, d.Types = digest(layout), digest(norm), digest(types)
 	return err
