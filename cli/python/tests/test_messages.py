@@ -14,11 +14,11 @@ from idlemesh._format.contract import CODE_REJECTED, CODE_STORAGE_QUOTA
 @pytest.mark.gateway_flags("--quota=1MiB", "--provider", "--device=cpu")
 def test_a_full_quota_has_its_code(mesh, tmp_path):
     mesh.await_providers(1)
-    inputs = {"data": tmp_path / "data"}
-    inputs["data"].write_bytes(bytes(2 << 20))
-    assert idlemesh.quote("hello", inputs=inputs).refusal.code == CODE_STORAGE_QUOTA
+    inputs = {"corpus": tmp_path / "text"}
+    inputs["corpus"].write_text("word " * (1 << 19))
+    assert idlemesh.quote("search", args=["word"], inputs=inputs).refusal.code == CODE_STORAGE_QUOTA
     with pytest.raises(idlemesh.InsufficientFunds) as refused:
-        idlemesh.submit("hello", inputs=inputs)
+        idlemesh.submit("search", args=["word"], inputs=inputs)
     assert pickle.loads(pickle.dumps(refused.value)).code == CODE_STORAGE_QUOTA
 
 
