@@ -157,6 +157,7 @@ func recipient(k record.PublicKey) (age.Recipient, error) {
 	if err != nil {
 		return nil, err
 	}
+	//lint:ignore SA1019 The ledger names a node only by its Ed25519 key, so there is no post-quantum key to seal to.
 	return agessh.NewEd25519Recipient(pub)
 }
 
