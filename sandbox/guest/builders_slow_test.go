@@ -118,9 +118,9 @@ func TestFunctionOfAnotherKindDoesNotCompile(t *testing.T) {
 	for _, c := range []struct{ language, command, want string }{
 		{"go", "op.Unary{Func: kernel.ReLU}.Command()", "as op.UnaryFunc value"},
 		{"go", "op.Binary{Func: op.ReduceMax}.Command()", "as op.BinaryFunc value"},
-		{"c", "mesh_op_unary(.func = MESH_RELU)", "requires explicit braces"},
+		{"c", "mesh_op_unary(.func = MESH_FLAG_RELU)", "requires explicit braces"},
 		{"c", "mesh_op_binary(.func = MESH_REDUCE_MAX)", "requires explicit braces"},
-		{"rust", "op::Unary { func: RELU, ..Default::default() }", "mismatched types"},
+		{"rust", "op::Unary { func: FLAG_RELU, ..Default::default() }", "mismatched types"},
 	} {
 		if _, err := buildSubmitting(t, c.language, c.command); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", c.command, err, c.want)
