@@ -43,7 +43,7 @@ func kitchen() *passage.Index {
 	x.Add("code/parse_test.go",
 		"package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n")
 	x.Add("soup.txt", strings.Repeat("Stir the soup.\n", 50)+"\nA timeout ends the boiling.\n")
-	x.Add("world.txt", "“Ishmael”—Привет мир\n"+strings.Repeat("東京の天気", 10))
+	x.Add("world.txt", "“Ishmael”—Привет мир, nai\u0308ve \ufb01sh\n"+strings.Repeat("東京の天気", 10))
 	x.Add("empty.txt", "")
 	for i := range 600 {
 		x.Add(fmt.Sprintf("other%d.txt", i), fmt.Sprintf("A note numbered n%dx about thing t%dx.\n", i, i%50))
@@ -60,6 +60,8 @@ func TestSearch(t *testing.T) {
 		"when does it time out":               {"soup.txt:52"},
 		"numbered n577x":                      {"other577.txt:1"},
 		"ishmael":                             {"world.txt:1"},
+		"naïve":                               {"world.txt:1"},
+		"fish":                                {"world.txt:1"},
 		"привет":                              {"world.txt:1"},
 		"天気":                                  {"world.txt:1"},
 		"where is the xylophone":              nil,

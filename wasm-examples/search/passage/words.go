@@ -4,6 +4,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // A feature is the FNV-1a hash of a word. With 64 bits, even a large corpus has no two words with one hash.
@@ -30,6 +32,7 @@ func words(text string, each func(feature)) {
 }
 
 // unicodeWords splits a text that is not ASCII at its punctuation. Without spaces, each character is a word.
+// Normalising makes separate accents and ligatures, as in text from a PDF, match what people type.
 func unicodeWords(text string, each func(feature)) {
 	isWord := func(r rune) bool {
 		if unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai) {
@@ -38,7 +41,7 @@ func unicodeWords(text string, each func(feature)) {
 		}
 		return unicode.In(r, unicode.Letter, unicode.Mark, unicode.Number)
 	}
-	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return !isWord(r) }) {
+	for word := range strings.FieldsFuncSeq(norm.NFKC.String(text), func(r rune) bool { return !isWord(r) }) {
 		identifier(strings.Map(foldNonASCII, word), each)
 	}
 }
