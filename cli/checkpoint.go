@@ -102,7 +102,8 @@ func (o outcome) exportFailure() error {
 	return nil
 }
 
-// checkLatest returns an error if no task has outputs, and warns of those that the job's --verify does not cover.
+// checkLatest returns an error if no task has outputs, or if --latest asks for some that the job's --verify does not
+// cover.
 func (t commands) checkLatest(c *cli.Context, o outcome) error {
 	id := o.info.Job.JobID()
 	isUnfinished := slices.ContainsFunc(o.tasks, func(x taskOutcome) bool {

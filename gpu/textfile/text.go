@@ -39,16 +39,16 @@ func NewReader(r io.Reader, e encoding.Encoding) io.Reader {
 	decoder := unicode.BOMOverride(fallback)
 	// The marks of UTF-16 start with 0xFE or 0xFF. A text in UTF-8 may have replacement characters of its own.
 	if first, _ := buffered.Peek(1); e != nil || bytes.Compare(first, []byte{0xfe}) >= 0 {
-		decoder = transform.Chain(decoder, spoiler{})
+		decoder = transform.Chain(decoder, invalidMarker{})
 	}
 	return &lineFeedReader{from: transform.NewReader(buffered, decoder)}
 }
 
-// A spoiler turns the replacement characters that a decoder has written into invalid UTF-8, because the decoders of
-// x/text cannot be told to fail.
-type spoiler struct{ transform.NopResetter }
+// An invalidMarker turns the replacement characters that a decoder has written into invalid UTF-8, because the
+// decoders of x/text cannot be told to fail.
+type invalidMarker struct{ transform.NopResetter }
 
-func (spoiler) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+func (invalidMarker) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
 	return transform.Nop.Transform(dst, bytes.ReplaceAll(src, []byte("\ufffd"), []byte("\xff\xff\xff")), atEOF)
 }
 

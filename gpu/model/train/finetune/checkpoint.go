@@ -38,7 +38,7 @@ type inputDigests struct {
 	Examples int    `json:"examples"` // that are not held out
 	Layout   string `json:"layout"`   // of the names and shapes of the parameters
 	Norm     string `json:"norm"`     // of the model's final norm, which is small and survives quantisation
-	// Types covers the types of the model's tensors. A checkpoint need not have it.
+	// Types covers the types of the model's embedding and quantised tensors. A checkpoint need not have it.
 	Types string `json:"types,omitempty"`
 }
 
