@@ -86,15 +86,15 @@ python-speed script *args: build
 # Run the tests or benchmarks of meshctl serve with these flags of go test, after .ci/install
 [positional-arguments]
 serving *flags:
-    bash -c 'source .ci/env && go test -tags slow -count=1 -timeout 0 -v ./cli/servecmd "$@"' - "$@"
+    bash -c 'source .ci/env && go test -tags slow -count=1 -timeout 0 -v ./cli/internal/cmd/servecmd "$@"' - "$@"
 
 # Compare a trained model's perplexity and fine-tuning with transformers, llama.cpp and peft; installs PyTorch
 compare-models:
-    cli/servecmd/compare.sh
+    cli/internal/cmd/servecmd/compare.sh
 
 # Check that five kernels in Go agree with their twins in C, OpenCL C and NumPy, and compare their CPU time
 twins rounds="1" *flags:
-    bash -c 'source .ci/env && go test -tags slow -timeout 0 -run "^$" -bench Twins -benchtime {{rounds}}x ./cli/internal/gokernel {{flags}}'
+    bash -c 'source .ci/env && go test -tags slow -timeout 0 -run "^$" -bench Twins -benchtime {{rounds}}x ./cli/internal/toolchain/gokernel {{flags}}'
 
 # Run and train published PyTorch models beside eager PyTorch, with providers that are killed, leave or cheat
 pytorch:
@@ -102,15 +102,15 @@ pytorch:
 
 # Measure the serving engine; what is llama.cpp, speculation or split
 engine-speed what model *flags:
-    cli/servecmd/speed.sh {{what}} {{model}} {{flags}}
+    cli/internal/cmd/servecmd/speed.sh {{what}} {{model}} {{flags}}
 
 # Count the kernels, waits and CPU time of 8B models on a CUDA driver that computes nothing
 null-gpu:
-    go test -tags slow -count=1 -v -run Budgets -bench WorkerCPU -benchtime 1x ./gpu/cuda/nullgpu
+    go test -tags slow -count=1 -v -run Budgets -bench WorkerCPU -benchtime 1x ./gpu/device/cuda/nullgpu
 
 # Do the same with model files of the real size, and with long sequences
 null-gpu-full:
-    go test -tags slow -count=1 -timeout 0 -v ./gpu/cuda/nullgpu -full-size -large
+    go test -tags slow -count=1 -timeout 0 -v ./gpu/device/cuda/nullgpu -full-size -large
 
 # Save a task with much device memory and resume it in another worker; needs that much RAM and disk
 large-snapshot gib="8":
@@ -119,11 +119,11 @@ large-snapshot gib="8":
 # Test the OpenCL backend with a published model and with small work-groups
 opencl:
     go test -tags slow -count=1 -timeout 0 -v -run TestOpenCLNode ./cli/internal/systemtest
-    go test -tags slow -count=1 -timeout 0 -v ./gpu/opencl -group 64
+    go test -tags slow -count=1 -timeout 0 -v ./gpu/device/opencl -group 64
 
 # Run the GPU kernels under Oclgrind, which finds data races and invalid accesses
 oclgrind:
-    gpu/opencl/check-oclgrind.sh
+    gpu/device/opencl/check-oclgrind.sh
 
 # Compare a published model's logits and adapters on every backend, and move a generation between two of them
 exact:
@@ -131,7 +131,7 @@ exact:
 
 # Run the NEON kernels and a job under qemu
 arm64:
-    gpu/cpu/check-arm64.sh full
+    gpu/device/cpu/check-arm64.sh full
 
 # Run the Windows build under Wine, with a fake NVIDIA driver
 windows:

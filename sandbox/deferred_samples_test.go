@@ -7,8 +7,8 @@ import (
 	"time"
 	"unsafe"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/trace"
@@ -64,9 +64,9 @@ func samplingGuest() []byte {
 // A checker's CPU reads each sample at once, and must arrive at the same trace as a GPU that does not.
 func TestDeferredSamplesGiveTheSameTrace(t *testing.T) {
 	wasm := samplingGuest()
-	run := func(b gpu.Backend, version kernel.Version, again *sandbox.Recompute) trace.State {
+	run := func(b device.Backend, version kernel.Version, again *sandbox.Recompute) trace.State {
 		p := openPool(t, sandbox.Config{Spares: -1, Start: func(ctx context.Context) (*sandbox.Process, error) {
-			return worker.InProcessWith(ctx, func(string, uint64) (*gpu.Device, error) { return gpu.New(b, 0), nil })
+			return worker.InProcessWith(ctx, func(string, uint64) (*device.Device, error) { return device.New(b, 0), nil })
 		}})
 		s := spec(wasm)
 		s.Limits.VRAM, s.Kernels, s.Trace = 0, version, &sandbox.Tracing{Recompute: again}

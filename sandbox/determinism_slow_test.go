@@ -16,7 +16,7 @@ import (
 	"fmt"
 
 	"idlemesh/sandbox"
-	"idlemesh/sandbox/engine"
+	"idlemesh/sandbox/internal/engine"
 	"idlemesh/sandbox/sandboxtest"
 )
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
-	"idlemesh/sandbox/engine"
+	"idlemesh/sandbox/internal/engine"
 )
 
 func newEngine(t testing.TB, interpreter bool) *engine.Engine {
@@ -18,7 +18,7 @@ func newEngine(t testing.TB, interpreter bool) *engine.Engine {
 // newEngineWith passes each run's session through wrap.
 func newEngineWith(t testing.TB, interpreter bool, wrap func(engine.Accelerator) engine.Accelerator) *engine.Engine {
 	t.Helper()
-	dev, err := gpu.Open("cpu", 0)
+	dev, err := device.Open("cpu", 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/sandbox"
 )
 
@@ -53,7 +53,7 @@ func TestDeviceRequests(t *testing.T) {
 	t.Run("an export appends from the snapshot", func(t *testing.T) {
 		h, s := requesting(t)
 		h.blobs["shot"], s.Resume, s.Export = last, from, true
-		res := execute(t, openPool(t, sandbox.Config{Device: gpu.Replay}), s, h)
+		res := execute(t, openPool(t, sandbox.Config{Device: device.Replay}), s, h)
 		sum, _, _ := strings.Cut(h.out("out/sum"), " ")
 		if got := hex.EncodeToString([]byte(h.out("out/state"))); len(sum) != 128 || !strings.HasSuffix(got, sum[8:]) {
 			t.Errorf("%+v with the state %s, want the end of %s", res, got, sum)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	ledger "idlemesh/ledger/record"
 	"idlemesh/sandbox"
 )
@@ -47,7 +47,7 @@ func TestRunOnTwoDevices(t *testing.T) {
 	if resumed.out(sandbox.Transcript) != h.out(sandbox.Transcript) || from.used.FLOP+rest.Usage.FLOP != two.Usage.FLOP {
 		t.Errorf("resuming changed the transcript, or the usage: %+v after %+v", rest.Usage, from.used)
 	}
-	for _, device := range []string{gpu.Replay, "cpu"} {
+	for _, device := range []string{device.Replay, "cpu"} {
 		again, err := replay(t, openPool(t, sandbox.Config{Device: device}), wasm, []byte(h.out(sandbox.Transcript)))
 		if err != nil || again.out("stdout") != h.out("stdout") {
 			t.Errorf("replay on %s: %v", device, err)

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 )
@@ -23,7 +23,9 @@ type driverBackend struct {
 	dir string
 }
 
-func openFakeGPU(dir string) *gpu.Device { return gpu.New(driverBackend{cpu.New(1 << 30), dir}, 0) }
+func openFakeGPU(dir string) *device.Device {
+	return device.New(driverBackend{cpu.New(1 << 30), dir}, 0)
+}
 
 func (b driverBackend) is(condition string) bool {
 	_, err := os.Stat(filepath.Join(b.dir, condition))

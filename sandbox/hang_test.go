@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 )
@@ -32,14 +32,14 @@ func (h hanging) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 func (hanging) MaxLaunch() time.Duration { return 300 * time.Millisecond }
 
 // open opens devices for the workers of these tests.
-func open(name string, quota uint64) (*gpu.Device, error) {
+func open(name string, quota uint64) (*device.Device, error) {
 	if name == hangs {
-		return gpu.New(hanging{cpu.New(quota)}, quota), nil
+		return device.New(hanging{cpu.New(quota)}, quota), nil
 	}
 	if dir, ok := strings.CutPrefix(name, fakeGPU); ok {
 		return openFakeGPU(dir), nil
 	}
-	return gpu.Open(name, quota)
+	return device.Open(name, quota)
 }
 
 // filling returns a guest that prints "up", fills a device buffer with a word and prints "up" again.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/sandbox"
 )
 
@@ -44,7 +44,7 @@ func export(t *testing.T, p *sandbox.Pool, snapshot []byte, lacking ...string) (
 }
 
 func TestStoppedRunIsExportedAsOfItsLastStep(t *testing.T) {
-	provider, tenant := openPool(t, sandbox.Config{Dir: t.TempDir()}), openPool(t, sandbox.Config{Device: gpu.Replay})
+	provider, tenant := openPool(t, sandbox.Config{Dir: t.TempDir()}), openPool(t, sandbox.Config{Device: device.Replay})
 	base, s := stepping(t)
 	h := &stoppingHost{savingHost: base, stopping: make(chan struct{})}
 	s.Args, s.Every, s.SaveLast = []string{"1000"}, 1<<60, true

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu/opencl"
+	"idlemesh/gpu/device/opencl"
 	"idlemesh/sandbox"
 )
 

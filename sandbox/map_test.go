@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu/custom"
+	"idlemesh/gpu/device/custom"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/profile"
 	"idlemesh/sandbox"

@@ -25,7 +25,7 @@ func TestOutOfMemory(t *testing.T) {
 		},
 		"fault in project code": {
 			"SIGSEGV: segmentation violation\nPC=0x4363fd m=6 sigcode=1 addr=0x0\n\ngoroutine 0 gp=0x1 m=6 mp=0x2 " +
-				"[idle]:\nidlemesh/gpu/cpu.dot(0x0)\n", false,
+				"[idle]:\nidlemesh/gpu/device/cpu.dot(0x0)\n", false,
 		},
 		"a panic": {
 			"panic: index out of range [3] with length 3\n\ngoroutine 1 [running]:\nmain.main()\n", false,

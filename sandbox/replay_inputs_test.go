@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/transcript"
 )
@@ -34,7 +34,7 @@ func TestReplayCoversExternalInputs(t *testing.T) {
 	g.code = do(i32(16), i32(8), call(2), drop, i32(24), i32(8), call(3), drop, i32(24), i32(8), call(4),
 		i32(32), call(5), []byte{0x37, 3, 0}, g.code, i32(24), i32(8), call(1))
 	wasm := g.wasm()
-	p, auditor := openPool(t, sandbox.Config{}), openPool(t, sandbox.Config{Device: gpu.Replay})
+	p, auditor := openPool(t, sandbox.Config{}), openPool(t, sandbox.Config{Device: device.Replay})
 	run := func(request string, kept []byte) preemptibleServer {
 		h, s := preemptibleServer{
 			&savingHost{testHost: newHost(wasm)}, make(chan sandbox.Request, 1), make(chan time.Duration, 1),

@@ -10,7 +10,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/transcript"
@@ -37,7 +37,7 @@ func TestReplay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a Go guest")
 	}
-	auditor := openPool(t, sandbox.Config{Device: gpu.Replay})
+	auditor := openPool(t, sandbox.Config{Device: device.Replay})
 	computes := openPool(t, sandbox.Config{Device: "cpu"})
 	t.Run("changed", func(t *testing.T) { replayChanged(t, auditor) })
 	t.Run("forged", func(t *testing.T) { replayForged(t, auditor) })

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"idlemesh/sandbox"
-	"idlemesh/sandbox/engine"
+	"idlemesh/sandbox/internal/engine"
 	"idlemesh/sandbox/sandboxtest"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
-	"idlemesh/sandbox/engine"
+	"idlemesh/sandbox/internal/engine"
 	"idlemesh/sandbox/snapshot"
 )
 

@@ -3,8 +3,7 @@ package examples
 
 import "embed"
 
-//go:embed */*.go chat/service/*.go digits/convnet/*.go digits/samples/*.go search/passage/*.go sweep/classifier/*.go
-//go:embed internal/tensorhost/*.go
+//go:embed */*.go */internal/*/*.go chat/service/*.go internal/tensorhost/*.go
 var source embed.FS
 
 // Source returns the Go files of the examples, with paths relative to this directory.

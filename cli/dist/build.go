@@ -98,8 +98,8 @@ func (r release) build(t target) (string, error) {
 	}
 	log.Printf("compiling %s for %s; the first time takes several minutes", r.version, t)
 	return path, goBuild(t, env, "-o", path,
-		fmt.Sprintf("-ldflags=-s -w -X %s/cli/localnode.release=%s -X %[1]s/cli/localnode.releaseCommit=%[3]s",
-			r.module, r.version, r.commit), "./cli/meshctl")
+		fmt.Sprintf("-ldflags=-s -w -X %s.release=%s -X %[1]s.releaseCommit=%[3]s",
+			r.module+"/cli/internal/localnode", r.version, r.commit), "./cli/meshctl")
 }
 
 func goBuild(t target, env []string, args ...string) error {

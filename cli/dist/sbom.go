@@ -19,7 +19,7 @@ import (
 type module struct{ path, version, dir string }
 
 // markdownIt is the JavaScript library that the playground embeds. Build information lists only Go modules.
-var markdownIt = module{"markdown-it", "15.2.2", "mesh/serving/openai/markdown-it"}
+var markdownIt = module{"markdown-it", "15.2.2", "cli/internal/serving/openai/markdown-it"}
 
 // modulesOf reads the linked modules from a program's build information.
 func modulesOf(program string) ([]module, error) {

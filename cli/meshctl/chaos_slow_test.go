@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"idlemesh/cli/internal/proctest"
+	"idlemesh/cli/internal/serving/openai"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/serving/openai"
 	"idlemesh/mesh/wire"
 )
 

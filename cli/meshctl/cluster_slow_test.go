@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"os"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/proctest"
-	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"

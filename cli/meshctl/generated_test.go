@@ -8,7 +8,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/diff"
 
-	"idlemesh/cli"
+	"idlemesh/cli/internal/cmd"
 )
 
 var update = flag.Bool("update", false, "rewrite generated files instead of checking them")
@@ -33,7 +33,7 @@ func checkGenerated(t *testing.T, path, want string) {
 
 func TestCommandReference(t *testing.T) {
 	var out, stderr strings.Builder
-	if status := cli.Run(t.Context(), []string{"meshctl", "packaging", "markdown"}, nil, &out, &stderr); status != 0 {
+	if status := cmd.Run(t.Context(), []string{"meshctl", "packaging", "markdown"}, nil, &out, &stderr); status != 0 {
 		t.Fatalf("exit status %d: %s", status, &stderr)
 	}
 	checkGenerated(t, repoRoot+"/docs/reference/cli.md", out.String())

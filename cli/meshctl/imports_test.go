@@ -49,23 +49,20 @@ var groups = map[string]group{
 	"gpu/internal/runner/contract": core,
 	"gpu/model/onnx/message":       core,
 
-	"mesh/serving/":          applications,
+	"cli/internal/serving/":  applications,
 	"cli/internal/exchange":  applications,
 	"cli/internal/exchange/": applications,
 	"cli/internal/filebatch": applications,
 	"cli/internal/httpflags": applications,
 	"cli/internal/lender":    applications,
 	"cli/internal/modelfit":  applications,
-	"cli/servecmd":           applications,
 	// These offer or describe an application beside the core.
-	"cli":                     applications,
-	"cli/dashboard":           applications,
-	"cli/internal/ledgerview": applications,
-	"cli/internal/pricing":    applications,
-	"cli/ledgercmd":           applications,
-	"cli/marketcmd":           applications,
-	"cli/meshctl":             applications,
-	"cli/nodeweb":             applications,
+	"cli/internal/cmd":               applications,
+	"cli/internal/dashboard":         applications,
+	"cli/internal/report/ledgerview": applications,
+	"cli/internal/report/pricing":    applications,
+	"cli/internal/cmd/":              applications,
+	"cli/meshctl":                    applications,
 	// These test devices with models.
 	"cli/internal/devicetest": applications,
 	"gpu/internal/tasktest":   applications,
@@ -102,16 +99,16 @@ func importError(name, dep string) string {
 
 func TestImportErrors(t *testing.T) {
 	for edge, isAllowed := range map[string]bool{
-		"cli/jobspec gpu/model/onnx":           false,
-		"cli/jobspec mesh/serving/preflight":   false,
-		"mesh/node mesh/serving/web":           false,
-		"wasm-examples/chat mesh/serving/web":  false,
-		"gpu/cpu sandbox/guest":                false,
-		"gpu/array mesh/client":                false,
-		"cli wasm-examples/hello":              false,
-		"gpu/array sandbox/guest":              true,
-		"cli/internal/bundled wasm-examples":   true,
-		"cli/internal/modelfit gpu/model/onnx": true,
+		"cli/internal/jobspec gpu/model/onnx":                 false,
+		"cli/internal/jobspec cli/internal/serving/preflight": false,
+		"mesh/node cli/internal/serving/web":                  false,
+		"wasm-examples/chat cli/internal/serving/web":         false,
+		"gpu/device/cpu sandbox/guest":                        false,
+		"gpu/array mesh/client":                               false,
+		"cli/internal/cmd wasm-examples/hello":                false,
+		"gpu/array sandbox/guest":                             true,
+		"cli/internal/toolchain/bundled wasm-examples":        true,
+		"cli/internal/modelfit gpu/model/onnx":                true,
 	} {
 		name, dep, _ := strings.Cut(edge, " ")
 		if why := importError(name, dep); (why == "") != isAllowed {
@@ -123,35 +120,36 @@ func TestImportErrors(t *testing.T) {
 // forbidden lists the packages that a package must not depend on, even indirectly.
 var forbidden = map[string][]string{
 	// The node process never runs a guest or opens a device; its workers do.
-	"mesh/node":   {"gpu", "gpu/cuda", "gpu/opencl", "sandbox/engine", "sandbox/worker"},
-	"mesh/client": {"ledger", "sandbox", "mesh/node", "gpu/cpu"},
-	"mesh/market": {"mesh/wire", "mesh", "ledger"},
+	"mesh/node":   {"gpu/device", "gpu/device/cuda", "gpu/device/opencl", "sandbox/internal/engine", "sandbox/worker"},
+	"mesh/client": {"ledger", "sandbox", "mesh/node", "gpu/device/cpu"},
+	"mesh/market": {"mesh/wire", "mesh/transport", "ledger"},
 }
 
 // libraryOwners maps a library to the only packages that may import it directly.
 var libraryOwners = map[string]string{
-	"github.com/tetratelabs/wazero":       "sandbox/engine",
-	"github.com/quic-go/quic-go":          "mesh mesh/meshtest",
+	"github.com/tetratelabs/wazero":       "sandbox/internal/engine",
+	"github.com/quic-go/quic-go":          "mesh/transport mesh/meshtest",
 	"github.com/cockroachdb/pebble/v2":    "ledger ledger/quorum mesh/meshtest",
 	"github.com/hashicorp/serf":           "mesh/internal/latency",
 	"github.com/hashicorp/raft":           "ledger/quorum",
-	"github.com/ebitengine/purego":        "cli/internal/presence gpu/internal/dl gpu/opencl",
+	"github.com/ebitengine/purego":        "cli/internal/presence gpu/device/internal/dl gpu/device/opencl",
 	"github.com/godbus/dbus/v5":           "cli/internal/presence",
 	"github.com/jezek/xgb":                "cli/internal/presence",
-	"github.com/NVIDIA/go-nvml":           "gpu/nvml",
+	"github.com/NVIDIA/go-nvml":           "gpu/device/nvml",
 	"github.com/landlock-lsm/go-landlock": "sandbox/worker",
 	"github.com/elastic/go-seccomp-bpf":   "sandbox/worker",
-	"github.com/kardianos/service":        "cli/service",
-	"github.com/mmcloughlin/avo":          "", // Only gpu/cpu/asm, a separate module, uses avo.
-	"github.com/urfave/cli/v2": "cli cli/internal/httpflags cli/ledgercmd cli/localnode cli/marketcmd cli/nodeweb " +
-		"cli/servecmd cli/term",
+	"github.com/kardianos/service":        "cli/internal/service",
+	"github.com/mmcloughlin/avo":          "", // Only gpu/device/cpu/asm, a separate module, uses avo.
+	"github.com/urfave/cli/v2": "cli/internal/cmd cli/internal/cmd/ledgercmd cli/internal/cmd/marketcmd " +
+		"cli/internal/cmd/nodeweb cli/internal/cmd/servecmd cli/internal/httpflags cli/internal/localnode cli/internal/term",
 	"C": "", // Drivers are loaded at run time.
-	"testing": "gpu/kerneltest gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
+	"testing": "gpu/device/internal/kerneltest gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
 		"cli/internal/proctest wasm-examples/trial mesh/gateway/internal/envtest " +
 		"mesh/provider/internal/envtest",
-	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service sandbox/sandboxtest " +
-		"cli/internal/proctest mesh/serving/internal/audio mesh/serving/internal/picture " +
-		"gpu/internal/roofline gpu/internal/sass",
+	"os/exec": "sandbox sandbox/sandboxtest cli/internal/cmd cli/internal/jobspec cli/internal/localnode " +
+		"cli/internal/report/alert cli/internal/service " +
+		"cli/internal/proctest cli/internal/serving/internal/audio cli/internal/serving/internal/picture " +
+		"gpu/device/internal/roofline gpu/device/internal/sass",
 }
 
 // A sourcePackage describes one package of this module, without its tests.

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"idlemesh/cli/localnode"
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/cli/internal/localnode"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
@@ -69,7 +69,7 @@ func (c delayedConn) WriteTo(p []byte, to net.Addr) (int, error) {
 
 // An overcommittedGPU computes correctly until its real memory runs out. From then on it only pretends to work.
 type overcommittedGPU struct {
-	gpu.Backend
+	device.Backend
 	fakeBuffers atomic.Uint32
 }
 
@@ -78,8 +78,8 @@ const (
 	firstFakeBuffer = 1 << 30
 )
 
-func openOvercommitted(string, uint64) (*gpu.Device, error) {
-	return gpu.New(&overcommittedGPU{Backend: cpu.New(512 << 20)}, claimedMemory), nil
+func openOvercommitted(string, uint64) (*device.Device, error) {
+	return device.New(&overcommittedGPU{Backend: cpu.New(512 << 20)}, claimedMemory), nil
 }
 
 func (g *overcommittedGPU) Info() kernel.Info {

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/proctest"
-	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"

@@ -23,13 +23,13 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/proctest"
-	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/transport"
 )
 
 var (
@@ -88,12 +88,12 @@ func (m *loadMesh) tenant(home string) (identity.Key, *client.Client) {
 	return key, c
 }
 
-func (m *loadMesh) endpoint(key identity.Key) *mesh.Endpoint {
+func (m *loadMesh) endpoint(key identity.Key) *transport.Endpoint {
 	cert, err := key.Certificate()
 	m.Check(err)
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	m.Check(err)
-	e, err := mesh.New(socket, cert, mesh.Config{})
+	e, err := transport.New(socket, cert, transport.Config{})
 	m.Check(err)
 	m.Cleanup(func() { e.Close() })
 	e.LearnMesh(m.file.Value, nil)

@@ -5,14 +5,14 @@ import (
 	"context"
 	"os"
 
-	"idlemesh/cli"
+	"idlemesh/cli/internal/cmd"
 	"idlemesh/cli/internal/interrupt"
 )
 
 func main() {
 	args := takeArguments(os.Args)
 	ctx, stop := interrupt.NotifyContext(context.Background())
-	code := cli.Run(ctx, args, os.Stdin, os.Stdout, os.Stderr)
+	code := cmd.Run(ctx, args, os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
 }

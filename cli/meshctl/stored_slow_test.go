@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/cli/localnode"
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/mesh/identity"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/txtar"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/proctest"
-	"idlemesh/cli/localnode"
 	"idlemesh/ledger"
 	"idlemesh/mesh/identity"
 )

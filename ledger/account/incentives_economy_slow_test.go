@@ -15,7 +15,7 @@ import (
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 )
 
 // These constants are the assumptions of the simulation.

@@ -15,7 +15,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 )
 
 var incentiveSeeds = flag.Int("incentive-seeds", 6, "number of seeds in TestCheatingEarnsLessThanHonesty")

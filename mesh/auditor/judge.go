@@ -14,10 +14,10 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/transcript"
 )

@@ -14,9 +14,9 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
-	"idlemesh/mesh/author"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // WitnessConfig configures a Witness.
@@ -184,7 +184,7 @@ func (w *Witness) head(ctx context.Context, keeper record.NodeID, size uint64) (
 // that a crash cannot make the witness forget a head that it has signed.
 func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 	if head.Size > w.last.Size || w.last.Note == "" {
-		if err := durable.WriteFile(w.cfg.File, []byte(head.Note)); err != nil {
+		if err := atomicfile.WriteFile(w.cfg.File, []byte(head.Note)); err != nil {
 			return 0, fmt.Errorf("store the last tree head: %w", err)
 		}
 		w.last = head

@@ -17,9 +17,9 @@ import (
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 func newKey(b byte) ed25519.PrivateKey {

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // A recordAt locates the data of a small blob in a segment.
@@ -38,7 +38,7 @@ func (s *Store) Erase(refs ...record.Ref) (bytes int64, err error) {
 	}
 	err = errors.Join(err, s.overwrite(erased), s.Err())
 	for dir := range dirs {
-		err = errors.Join(err, durable.SyncDir(dir))
+		err = errors.Join(err, atomicfile.SyncDir(dir))
 	}
 	if err != nil {
 		return bytes, fmt.Errorf("erase blobs: %w", err)

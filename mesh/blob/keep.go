@@ -13,7 +13,7 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // keptDir has a file for each name that Keep was given, with the blobs' hashes one after another.
@@ -79,7 +79,7 @@ func (s *Store) writeKept(name string, refs []record.Ref) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return errors.Join(durable.WriteFile(filepath.Join(dir, name), b), durable.SyncDir(dir))
+	return errors.Join(atomicfile.WriteFile(filepath.Join(dir, name), b), atomicfile.SyncDir(dir))
 }
 
 // loadKept holds the sets that an earlier process has kept.

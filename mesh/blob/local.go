@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // Peers on the same machine bypass the network. A transfer uses a dedicated Unix socket, and stores on the same file
@@ -128,7 +128,7 @@ func (s *Store) hardLinkFrom(ctx context.Context, ref record.Ref, size int64, fr
 		return false
 	}
 	if makeDir(filepath.Dir(ours)) != nil || os.Link(theirs, ours) != nil ||
-		durable.SyncDir(filepath.Dir(ours)) != nil {
+		atomicfile.SyncDir(filepath.Dir(ours)) != nil {
 		s.release(e.cost())
 		return false
 	}

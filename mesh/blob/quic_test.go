@@ -8,29 +8,29 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/transport"
 )
 
 // node starts an endpoint that serves a store.
-func node(t testing.TB, dir string, transport func(*mesh.Endpoint) blob.Opener) (*blob.Store, *mesh.Endpoint) {
+func node(t testing.TB, dir string, opener func(*transport.Endpoint) blob.Opener) (*blob.Store, *transport.Endpoint) {
 	t.Helper()
 	pc, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return nodeOn(t, pc, dir, transport)
+	return nodeOn(t, pc, dir, opener)
 }
 
 // streamOnly limits a store to plain QUIC streams, whereas allTransports also enables parallel connections and local
 // sockets.
-func streamOnly(e *mesh.Endpoint) blob.Opener    { return struct{ blob.Opener }{e} }
-func allTransports(e *mesh.Endpoint) blob.Opener { return e }
+func streamOnly(e *transport.Endpoint) blob.Opener    { return struct{ blob.Opener }{e} }
+func allTransports(e *transport.Endpoint) blob.Opener { return e }
 
 func nodeOn(
-	t testing.TB, pc net.PacketConn, dir string, transport func(*mesh.Endpoint) blob.Opener,
-) (*blob.Store, *mesh.Endpoint) {
+	t testing.TB, pc net.PacketConn, dir string, opener func(*transport.Endpoint) blob.Opener,
+) (*blob.Store, *transport.Endpoint) {
 	t.Helper()
 	key, err := identity.New()
 	if err != nil {
@@ -40,17 +40,19 @@ func nodeOn(
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, err := mesh.New(pc, cert, mesh.Config{})
+	e, err := transport.New(pc, cert, transport.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := blob.Open(dir, transport(e), blob.Config{May: allow})
+	s, err := blob.Open(dir, opener(e), blob.Config{May: allow})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
-	go func() { done <- e.Serve(ctx, map[string]mesh.Handler{mesh.Blob: s.Serve, mesh.Lane: s.Serve}) }()
+	go func() {
+		done <- e.Serve(ctx, map[string]transport.Handler{transport.Blob: s.Serve, transport.Lane: s.Serve})
+	}()
 	t.Cleanup(func() { cancel(); <-done; pc.Close(); s.Close() })
 	return s, e
 }

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // A segment file consists of a header (magic and random salt) followed by records. The salt is part of every record's
@@ -229,7 +229,7 @@ func (j *journal) rollLocked() error {
 	}
 	seg.f = f
 	_, err = j.write(f, append([]byte(segMagic), seg.salt...), 0)
-	if err = errors.Join(err, durable.SyncDir(j.dir)); err != nil {
+	if err = errors.Join(err, atomicfile.SyncDir(j.dir)); err != nil {
 		f.Close()
 		remove(f.Name())
 		return err

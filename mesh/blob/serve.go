@@ -11,7 +11,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Serve is the mesh.Handler for blob streams and lanes. A peer may read and write only what Config.May allows, and
+// Serve is the transport.Handler for blob streams and lanes. A peer may read and write only what Config.May allows, and
 // learns whether a blob exists only if it may read that blob, or if Config.Knows allows it.
 func (s *Store) Serve(ctx context.Context, from record.NodeID, c io.ReadWriteCloser) {
 	s.serve(ctx, from, c, true)

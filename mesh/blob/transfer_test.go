@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/transport"
 )
 
 // A lan connects stores with in-memory pipes. Its optional cut function returns the number of bytes that can be read
@@ -25,11 +25,11 @@ type lan struct {
 	wg     sync.WaitGroup
 	cut    func(to record.NodeID) int64
 	opened atomic.Int64
-	serve  map[record.NodeID]mesh.Handler
+	serve  map[record.NodeID]transport.Handler
 }
 
 func newLAN(t testing.TB) *lan {
-	l := &lan{t: t, me: record.NodeID{9}, serve: map[record.NodeID]mesh.Handler{}}
+	l := &lan{t: t, me: record.NodeID{9}, serve: map[record.NodeID]transport.Handler{}}
 	t.Cleanup(l.wg.Wait)
 	return l
 }
@@ -179,7 +179,7 @@ func TestResumeAfterRestart(t *testing.T) {
 }
 
 // flipping wraps a handler so that one bit of its output is flipped at the given byte offset.
-func flipping(h mesh.Handler, at int) mesh.Handler {
+func flipping(h transport.Handler, at int) transport.Handler {
 	return func(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 		h(ctx, from, &flipper{s, at})
 	}

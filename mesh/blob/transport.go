@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/stripe"
+	"idlemesh/mesh/internal/lanes"
 )
 
-// A Network is an Opener that supports faster transports for large transfers. *mesh.Endpoint implements it.
+// A Network is an Opener that supports faster transports for large transfers. *transport.Endpoint implements it.
 type Network interface {
 	// Local reports whether a connected peer seems to be on this machine.
 	Local(record.NodeID) bool
@@ -71,7 +71,7 @@ func (s *Store) dialStripes(
 	if err != nil {
 		return nil, err
 	}
-	return stripe.Dial(first, rtt, func(ctx context.Context) (stripe.Lane, error) {
+	return lanes.Dial(first, rtt, func(ctx context.Context) (lanes.Lane, error) {
 		c, err := n.OpenLane(ctx, to)
 		if err != nil {
 			return nil, err
@@ -85,8 +85,8 @@ func (s *Store) dialStripes(
 	}), nil
 }
 
-func requestLane(l *timeoutConn, op uint8, token record.Ref) (stripe.Lane, error) {
-	lane, ok := l.ReadWriteCloser.(stripe.Lane)
+func requestLane(l *timeoutConn, op uint8, token record.Ref) (lanes.Lane, error) {
+	lane, ok := l.ReadWriteCloser.(lanes.Lane)
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
@@ -107,7 +107,7 @@ func (s *Store) serveStripes(ctx context.Context, l *timeoutConn, name stripeKey
 	if !ok {
 		return
 	}
-	st := stripe.Accept(first)
+	st := lanes.Accept(first)
 	s.stripes.Store(name, st)
 	defer s.stripes.CompareAndDelete(name, st)
 	s.serve(ctx, name.peer, st, false)
@@ -116,13 +116,13 @@ func (s *Store) serveStripes(ctx context.Context, l *timeoutConn, name stripeKey
 func (s *Store) serveLane(l *timeoutConn, name stripeKey) {
 	st, known := s.stripes.Load(name)
 	if lane, ok := acceptLane(l, known); ok {
-		st.(*stripe.Stream).Carry(lane)
+		st.(*lanes.Stream).Carry(lane)
 	}
 }
 
 // acceptLane accepts or refuses a peer's request to use connection l as one lane of a striped stream.
-func acceptLane(l *timeoutConn, yes bool) (stripe.Lane, bool) {
-	lane, ok := l.ReadWriteCloser.(stripe.Lane)
+func acceptLane(l *timeoutConn, yes bool) (lanes.Lane, bool) {
+	lane, ok := l.ReadWriteCloser.(lanes.Lane)
 	if !ok || !yes {
 		refuse(l, "no such lane")
 		return nil, false

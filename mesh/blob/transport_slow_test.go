@@ -8,15 +8,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/transport"
 )
 
 // Slow: It sends 40 MB as simulated QUIC packets.
 func TestLossyPathGetsLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := distantStores(t, &wan{}, func(e *mesh.Endpoint) blob.Opener {
+		here, there, to := distantStores(t, &wan{}, func(e *transport.Endpoint) blob.Opener {
 			return laneCounter{e, &lanes}
 		})
 		up, down := content(20e6, 1), content(20e6, 2)

@@ -18,8 +18,8 @@ import (
 	"github.com/quic-go/quic-go/testutils/simnet"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/transport"
 )
 
 // A wan is a simulated network with a 160 ms round trip and 2 % packet loss in each direction.
@@ -33,7 +33,7 @@ func (w *wan) SendPacket(p simnet.Packet) error {
 }
 
 func distantStores(
-	t testing.TB, path simnet.Router, transport func(*mesh.Endpoint) blob.Opener,
+	t testing.TB, path simnet.Router, opener func(*transport.Endpoint) blob.Opener,
 ) (here, there *blob.Store, to record.NodeID) {
 	n := &simnet.Simnet{Router: path}
 	socket := func(host byte) net.PacketConn {
@@ -42,14 +42,14 @@ func distantStores(
 	}
 	one, two := socket(1), socket(2)
 	t.Cleanup(func() { n.Close() })
-	here, a := nodeOn(t, one, "", transport)
-	there, b := nodeOn(t, two, "", transport)
+	here, a := nodeOn(t, one, "", opener)
+	there, b := nodeOn(t, two, "", opener)
 	a.Learn(b.ID(), b.Addr())
 	return here, there, b.ID()
 }
 
 type laneCounter struct {
-	*mesh.Endpoint
+	*transport.Endpoint
 	n *atomic.Int64
 }
 
@@ -79,7 +79,7 @@ func (n *slowLink) SendPacket(p simnet.Packet) error {
 func TestSlowLinkGetsNoLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := distantStores(t, &slowLink{rate: 8000}, func(e *mesh.Endpoint) blob.Opener {
+		here, there, to := distantStores(t, &slowLink{rate: 8000}, func(e *transport.Endpoint) blob.Opener {
 			return laneCounter{e, &lanes}
 		})
 		if err := here.Fetch(t.Context(), put(t, there, content(2e6, 1)), 2e6, nil, to); err != nil ||
@@ -92,13 +92,13 @@ func TestSlowLinkGetsNoLanes(t *testing.T) {
 // BenchmarkLossyPath pushes a blob over a lossy WAN in real time, including the handshake.
 func BenchmarkLossyPath(b *testing.B) {
 	for name, tc := range map[string]struct {
-		transport func(*mesh.Endpoint) blob.Opener
-		size      int
+		opener func(*transport.Endpoint) blob.Opener
+		size   int
 	}{"lanes": {allTransports, 20e6}, "one": {streamOnly, 2e6}} {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(tc.size))
 			for b.Loop() {
-				here, _, to := distantStores(b, &wan{}, tc.transport)
+				here, _, to := distantStores(b, &wan{}, tc.opener)
 				if err := here.Push(b.Context(), put(b, here, content(tc.size, 1)), to, nil); err != nil {
 					b.Fatal(err)
 				}
@@ -140,7 +140,7 @@ func BenchmarkStateOverDistance(b *testing.B) {
 
 // A meter counts the bytes sent over QUIC streams.
 type meter struct {
-	*mesh.Endpoint
+	*transport.Endpoint
 	sent *atomic.Int64
 }
 
@@ -163,7 +163,7 @@ func (m metered) Write(b []byte) (int, error) {
 }
 
 func TestLocalPeersBypassNetwork(t *testing.T) {
-	for name, peer := range map[string]func(*mesh.Endpoint) blob.Opener{
+	for name, peer := range map[string]func(*transport.Endpoint) blob.Opener{
 		"shares": allTransports, "refuses": streamOnly,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -172,7 +172,7 @@ func TestLocalPeersBypassNetwork(t *testing.T) {
 			}
 			var sent atomic.Int64
 			dirs := []string{t.TempDir(), t.TempDir()}
-			here, a := node(t, dirs[0], func(e *mesh.Endpoint) blob.Opener { return meter{e, &sent} })
+			here, a := node(t, dirs[0], func(e *transport.Endpoint) blob.Opener { return meter{e, &sent} })
 			there, b := node(t, dirs[1], peer)
 			a.Learn(b.ID(), b.Addr())
 			want := content(3<<20+1, 1)

@@ -9,7 +9,7 @@ import (
 
 	"idlemesh/ledger/frame"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/stripe"
+	"idlemesh/mesh/internal/lanes"
 )
 
 // Each stream carries one request. A frame is a four-byte length followed by canonical CBOR. Leaf hashes and blob
@@ -143,9 +143,9 @@ func newTimeoutConn(ctx context.Context, c io.ReadWriteCloser, stall time.Durati
 	// A QUIC stream must not be closed during a Write, so abort it with a deadline where possible.
 	cut := func() { c.Close() }
 	switch c := c.(type) {
-	case *stripe.Stream:
+	case *lanes.Stream:
 		cut = c.Abort
-	case stripe.Lane:
+	case lanes.Lane:
 		cut = func() { _ = c.SetDeadline(time.Unix(1, 0)) }
 	}
 	return &timeoutConn{

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // A blobWriter writes a large blob to a temporary file: first the data, then the leaf hashes. The file is renamed
@@ -175,7 +175,7 @@ func (d *blobWriter) publish(ref record.Ref, leaves []leaf) error {
 	if err := d.insert(ref); err != nil {
 		return err
 	}
-	return durable.SyncDir(filepath.Dir(d.s.largePath(ref))) // otherwise a power failure could undo the rename
+	return atomicfile.SyncDir(filepath.Dir(d.s.largePath(ref))) // otherwise a power failure could undo the rename
 }
 
 func (d *blobWriter) insert(ref record.Ref) error {
@@ -215,7 +215,7 @@ func (d *blobWriter) seal(ref record.Ref, leaves []leaf) error {
 // makeDir durably creates a directory if it does not exist.
 func makeDir(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err == nil {
-		return durable.SyncDir(filepath.Dir(dir))
+		return atomicfile.SyncDir(filepath.Dir(dir))
 	} else if !errors.Is(err, os.ErrExist) {
 		return err
 	}

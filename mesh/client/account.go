@@ -5,7 +5,7 @@ import (
 	"crypto"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
+	"idlemesh/mesh/wire/author"
 )
 
 // Append signs an entry with the client's key, writes it to the ledger and returns its index. It is idempotent:

@@ -25,12 +25,12 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
-	"idlemesh/mesh/address"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/transport"
+	"idlemesh/mesh/transport/address"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // Config configures a Client.
@@ -66,7 +66,7 @@ type Client struct {
 	key      identity.Key
 	choice   gatewayChoice
 	picker   *wire.Picker
-	endpoint *mesh.Endpoint
+	endpoint *transport.Endpoint
 	book     address.Book
 	blobs    *blob.Store
 	author   *author.Author
@@ -99,7 +99,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	if err := m.Value.CheckLevel(); err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
-	var end *mesh.Endpoint
+	var end *transport.Endpoint
 	view, err := wire.NewView(m, c.Members, func(m record.Mesh) { c.learnAddresses(end, m) })
 	if err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
@@ -136,7 +136,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	return cl, nil
 }
 
-func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) {
+func connect(key identity.Key, m record.Mesh, c Config) (*transport.Endpoint, error) {
 	cert, err := key.Certificate()
 	if err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) 
 			return nil, err
 		}
 	}
-	end, err := mesh.New(c.Packets, cert, mesh.Config{Proxy: c.Proxy})
+	end, err := transport.New(c.Packets, cert, transport.Config{Proxy: c.Proxy})
 	if err != nil {
 		c.Packets.Close()
 		return nil, err
@@ -155,10 +155,10 @@ func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) 
 	return end, nil
 }
 
-func (c Config) learnAddresses(end *mesh.Endpoint, m record.Mesh) {
+func (c Config) learnAddresses(end *transport.Endpoint, m record.Mesh) {
 	end.LearnMesh(m, c.Book.All())
 	for id, addr := range c.Addrs {
-		end.Move(id, mesh.Host(addr))
+		end.Move(id, transport.Host(addr))
 	}
 }
 

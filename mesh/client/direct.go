@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/delivery"
 	"idlemesh/mesh/internal/ordered"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -59,7 +59,7 @@ type route struct {
 
 // An activeLink is a link and the number of calls in progress on it.
 type activeLink struct {
-	*mesh.Link
+	*transport.Link
 	calls int
 }
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/internal/hub"
+	"idlemesh/mesh/blob/hub"
 	"idlemesh/mesh/wire"
 )
 

@@ -7,9 +7,9 @@ import (
 	"fmt"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
-	"idlemesh/mesh/address"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/transport"
+	"idlemesh/mesh/transport/address"
 	"idlemesh/mesh/wire"
 )
 
@@ -30,7 +30,7 @@ func (c Config) Join(
 		return m, p, fmt.Errorf("join: %w", err)
 	}
 	defer end.Close()
-	who, err := end.DialUnverified(ctx, mesh.Host(addr), mesh.Control)
+	who, err := end.DialUnverified(ctx, transport.Host(addr), transport.Control)
 	if ctx.Err() != nil {
 		return m, p, context.Cause(ctx)
 	}
@@ -76,7 +76,9 @@ func (c *Client) connectGateway(ctx context.Context) error {
 	return err
 }
 
-func askAddresses(ctx context.Context, end *mesh.Endpoint, who record.NodeID, m record.Mesh, book address.Book) error {
+func askAddresses(
+	ctx context.Context, end *transport.Endpoint, who record.NodeID, m record.Mesh, book address.Book,
+) error {
 	rep, err := wire.Call(ctx, end, who, wire.Addresses, wire.AddressesRequest{})
 	if err == nil {
 		_ = book.Merge(m, who, rep.Of) // if the address book is read-only, keep using the known addresses

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/internal/latency"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -231,7 +231,7 @@ func (c *Client) measure(ctx context.Context, gateway record.NodeID, d *Distance
 	var refused error
 	var patience time.Duration
 	link, err := c.endpoint.DialDirect(dialling, d.Node,
-		func(ctx context.Context, token mesh.PunchToken, _ []string) ([]string, error) {
+		func(ctx context.Context, token transport.PunchToken, _ []string) ([]string, error) {
 			q := wire.IntroducePingRequest{Node: d.Node, Token: token}
 			if route, refused = wire.Call(ctx, c.endpoint, gateway, wire.IntroducePing, q); len(route.Addrs) == 0 {
 				return nil, errNoAddress
@@ -257,7 +257,9 @@ func (c *Client) measure(ctx context.Context, gateway record.NodeID, d *Distance
 }
 
 // lowestRTT pings a provider as often as one introduction allows. It returns zero if no ping is answered in time.
-func lowestRTT(ctx context.Context, link *mesh.Link, id record.NodeID, timeout time.Duration) (least time.Duration) {
+func lowestRTT(
+	ctx context.Context, link *transport.Link, id record.NodeID, timeout time.Duration,
+) (least time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for range wire.PingsEach {

@@ -8,7 +8,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/plan"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"time"
 
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/transport"
 )
 
 // reconnectTimeout is how long an interrupted transfer waits for the network or the gateway to recover.
@@ -44,7 +44,7 @@ func resume(ctx context.Context, progress func(int64), transfer func(progress fu
 // error.
 func isConnectionError(err error) bool {
 	for _, final := range []error{
-		blob.ErrMissing, blob.ErrDenied, blob.ErrQuota, blob.ErrFull, blob.ErrChanged, mesh.ErrClosed,
+		blob.ErrMissing, blob.ErrDenied, blob.ErrQuota, blob.ErrFull, blob.ErrChanged, transport.ErrClosed,
 	} {
 		if errors.Is(err, final) {
 			return false

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -100,10 +100,10 @@ func (c *Client) setRoutesLocked(ctx context.Context, job record.Ref, s *service
 
 // keepLinked gives a route the best available link until ctx is cancelled: a direct one, or else a relay.
 func (c *Client) keepLinked(ctx context.Context, job record.Ref, r *route) {
-	var link *mesh.Link
+	var link *transport.Link
 	for pause := minLinkPause; ctx.Err() == nil; pause = min(2*pause, maxLinkPause) {
 		better, err := c.dialDirect(ctx, job, r.Route)
-		if errors.Is(err, mesh.ErrNoPath) && link == nil && ctx.Err() == nil {
+		if errors.Is(err, transport.ErrNoPath) && link == nil && ctx.Err() == nil {
 			better, err = c.dialRelay(ctx, job, r.Route)
 		}
 		if err == nil {
@@ -136,18 +136,18 @@ func (c *Client) keepLinked(ctx context.Context, job record.Ref, r *route) {
 	}
 }
 
-func (c *Client) dialDirect(ctx context.Context, job record.Ref, r wire.Route) (*mesh.Link, error) {
+func (c *Client) dialDirect(ctx context.Context, job record.Ref, r wire.Route) (*transport.Link, error) {
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
 	return c.endpoint.DialDirect(ctx, r.Node,
-		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
+		func(ctx context.Context, token transport.PunchToken, own []string) ([]string, error) {
 			rep, err := callJobGateway(ctx, c, job, wire.Introduce,
 				wire.IntroduceRequest{Job: job, Lease: r.Lease, Token: token, Addrs: own})
 			return rep.Addrs, err
 		})
 }
 
-func (c *Client) dialRelay(ctx context.Context, job record.Ref, r wire.Route) (*mesh.Link, error) {
+func (c *Client) dialRelay(ctx context.Context, job record.Ref, r wire.Route) (*transport.Link, error) {
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
 	var (
@@ -163,11 +163,11 @@ func (c *Client) dialRelay(ctx context.Context, job record.Ref, r wire.Route) (*
 	if err != nil {
 		return nil, err
 	}
-	return c.endpoint.DialRelay(ctx, r.Node, mesh.Relay{Stream: s, Via: via, Why: rep.Why})
+	return c.endpoint.DialRelay(ctx, r.Node, transport.Relay{Stream: s, Via: via, Why: rep.Why})
 }
 
 // setLink moves a route's new calls to link, which may be nil. It closes the previous link once that has drained.
-func (c *Client) setLink(ctx context.Context, r *route, link *mesh.Link, why string) {
+func (c *Client) setLink(ctx context.Context, r *route, link *transport.Link, why string) {
 	t := &c.services
 	t.mu.Lock()
 	defer t.mu.Unlock()

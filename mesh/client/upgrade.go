@@ -10,9 +10,9 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // A MemberRelease says which feature level a member of the mesh supports.

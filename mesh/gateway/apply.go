@@ -7,7 +7,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/verifier"
-	"idlemesh/mesh/plan"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -13,8 +13,8 @@ import (
 	"idlemesh/mesh/gateway/internal/receipt"
 	"idlemesh/mesh/gateway/internal/rendezvous"
 	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/market"
-	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/market"
-	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/plan"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/durable"
 	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/packed"
@@ -77,7 +77,7 @@ func (g *Gateway) saveCheckpoint(c checkpoint) error {
 	if err := os.MkdirAll(g.env.Dir, 0o700); err != nil {
 		return err
 	}
-	return durable.Write(g.env.Path(checkpointFile), func(w io.Writer) error {
+	return atomicfile.Write(g.env.Path(checkpointFile), func(w io.Writer) error {
 		return cmp.Or(c.write(w), g.indexErr())
 	})
 }

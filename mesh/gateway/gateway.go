@@ -1,6 +1,6 @@
 // Package gateway admits tenants' jobs, auctions their tasks and supervises each job until it is settled.
 //
-// The rules live elsewhere: mesh/market decides who wins and who waits, mesh/plan what a job still needs, and
+// The rules live elsewhere: mesh/market decides who wins and who waits, mesh/internal/plan what a job still needs, and
 // ledger/account what each party is paid. The gateway is event-sourced: the state of jobs, tasks and leases is
 // derived from ledger entries (see apply), so recovery after a restart uses the same code as normal operation.
 //
@@ -33,8 +33,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
-	"idlemesh/mesh/author"
+	"idlemesh/mesh/blob/hub"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/gateway/internal/follower"
@@ -47,8 +46,9 @@ import (
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/gossip"
-	"idlemesh/mesh/internal/hub"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // Blobs stores tenants' uploads and task outputs. *blob.Store implements it.
@@ -218,14 +218,14 @@ func (g *Gateway) Register(m *wire.Mux) {
 
 // RegisterPaths registers the RPCs that give tenants direct and relayed paths to providers. The endpoint must be the
 // one that serves m.
-func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
+func (g *Gateway) RegisterPaths(m *wire.Mux, e *transport.Endpoint) {
 	g.fleet.UseEndpoint(e)
 	g.rendezvous.RegisterPaths(m, e)
 }
 
 // RegisterPings registers the RPCs with which tenants find the providers that are near them. The endpoint must be the
 // one that serves m.
-func (g *Gateway) RegisterPings(m *wire.Mux, e *mesh.Endpoint) { g.rendezvous.RegisterPings(m, e) }
+func (g *Gateway) RegisterPings(m *wire.Mux, e *transport.Endpoint) { g.rendezvous.RegisterPings(m, e) }
 
 // Owner returns the tenant of a job, for use as wire.Mux.Owner. Any peer can trigger this lookup, so it must be
 // cheap: for a job that is not in memory, it reads only the job's first ledger entry.

@@ -15,13 +15,13 @@ import (
 
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // A testMesh is a gateway and a keeper with a real ledger. Tests add fake providers that misbehave.

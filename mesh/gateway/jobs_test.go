@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/joblimits"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // history writes n ended jobs to the ledger.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/plan"
+	"idlemesh/mesh/internal/plan"
 )
 
 // A job's spending includes the posted vouchers of tasks that are still running.

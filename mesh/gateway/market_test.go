@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/market"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // The reputation penalty for losing a dispute must be the inverse of the audit rate. One task in fifty is audited, so

@@ -13,8 +13,8 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // The gateway issues a voucher each time a provider reports a plausible increase in work. It issues none if the

@@ -8,7 +8,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/rendezvous"
 	"idlemesh/mesh/gateway/internal/verifier"
-	"idlemesh/mesh/plan"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/storage"
-	"idlemesh/mesh/plan"
+	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // submit opens the escrow and queues the job's tasks. The job's Ref is the idempotency key, so resubmitting is safe.

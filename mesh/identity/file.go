@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // ErrReadable is returned for a key file that users other than its owner can read or write. The error text includes
@@ -130,5 +130,5 @@ func create(path string) error {
 	if err := os.Link(f.Name(), path); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return durable.SyncDir(dir)
+	return atomicfile.SyncDir(dir)
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"idlemesh/ledger"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/wire"
 )
 
@@ -94,7 +94,7 @@ func (k *Keeper) BackUpTo(ctx context.Context, dir string, now time.Time) error 
 		err = os.Rename(partial, path(now))
 	}
 	if err == nil {
-		err = durable.SyncDir(dir)
+		err = atomicfile.SyncDir(dir)
 	}
 	for _, at := range older[:max(0, len(older)+1-keptBackups)] {
 		if err == nil {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/worker"
@@ -141,15 +141,15 @@ func ModelCheats() map[string]Cheat {
 }
 
 // Open opens a CPU that cheats. It is a worker.OpenFunc.
-func (cheat Cheat) Open(name string, quota uint64) (*gpu.Device, error) {
-	if name == gpu.Replay {
-		return gpu.Open(name, quota)
+func (cheat Cheat) Open(name string, quota uint64) (*device.Device, error) {
+	if name == device.Replay {
+		return device.Open(name, quota)
 	}
-	return gpu.New(cheat.Backend(quota), quota), nil
+	return device.New(cheat.Backend(quota), quota), nil
 }
 
 // Backend returns a CPU with the given memory that cheats.
-func (cheat Cheat) Backend(quota uint64) gpu.Backend {
+func (cheat Cheat) Backend(quota uint64) device.Backend {
 	return &cheatingBackend{Backend: cpu.New(quota), cheat: cheat, edited: map[kernel.Operand]bool{}}
 }
 
@@ -166,23 +166,23 @@ func (cheat Cheat) StartAsGPU(ctx context.Context) (*sandbox.Process, error) {
 // StartAs returns a function like Start for a device with the given description.
 func (cheat Cheat) StartAs(info kernel.Info) sandbox.StartFunc {
 	return func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
-			return gpu.New(renamedBackend{cheat.Backend(quota), info}, quota), nil
+		return worker.InProcessWith(ctx, func(_ string, quota uint64) (*device.Device, error) {
+			return device.New(renamedBackend{cheat.Backend(quota), info}, quota), nil
 		})
 	}
 }
 
 type renamedBackend struct {
-	gpu.Backend
+	device.Backend
 	info kernel.Info
 }
 
-// Info implements gpu.Backend.
+// Info implements device.Backend.
 func (b renamedBackend) Info() kernel.Info { return b.info }
 
 // A cheatingBackend passes each call to a Cheat. It assumes one run at a time, which frees its buffers when it ends.
 type cheatingBackend struct {
-	gpu.Backend
+	device.Backend
 	cheat Cheat
 
 	mu     sync.Mutex
@@ -191,7 +191,7 @@ type cheatingBackend struct {
 	edited map[kernel.Operand]bool
 }
 
-// Free implements gpu.Backend.
+// Free implements device.Backend.
 func (b *cheatingBackend) Free(buf kernel.Buffer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -199,7 +199,7 @@ func (b *cheatingBackend) Free(buf kernel.Buffer) {
 	b.Backend.Free(buf)
 }
 
-// Launch implements gpu.Backend.
+// Launch implements device.Backend.
 func (b *cheatingBackend) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

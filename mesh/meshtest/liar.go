@@ -6,13 +6,13 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -33,7 +33,7 @@ type Liar struct {
 const LiarModel = "Liar 9000"
 
 // Run advertises to the first gateway of m until ctx is cancelled. The endpoint must know that gateway's address.
-func (l Liar) Run(ctx context.Context, key identity.Key, m record.Mesh, e *mesh.Endpoint) error {
+func (l Liar) Run(ctx context.Context, key identity.Key, m record.Mesh, e *transport.Endpoint) error {
 	device := record.Device{Model: LiarModel, Backend: "cuda", VRAM: l.VRAM, Speed: l.Speed}
 	bench, err := record.Sign(key, record.Bench{Model: device.Model, Backend: device.Backend, FLOPS: 1e18,
 		Bandwidth: 1e18})
@@ -41,7 +41,7 @@ func (l Liar) Run(ctx context.Context, key identity.Key, m record.Mesh, e *mesh.
 		return err
 	}
 	served := make(chan error, 1)
-	go func() { served <- e.Serve(ctx, map[string]mesh.Handler{mesh.Control: l.mux().Serve}) }()
+	go func() { served <- e.Serve(ctx, map[string]transport.Handler{transport.Control: l.mux().Serve}) }()
 	for on := true; on && err == nil; on = delay.Sleep(ctx, wire.MinAdvertInterval.Duration()) {
 		now := record.At(time.Now())
 		q := wire.FeatureAdvert{Features: ^record.Features(0), Supports: record.LatestLevel}
@@ -86,7 +86,7 @@ func (l Liar) prepare(s challenge.Spec) (*challenge.Prover, error) {
 	case l.Guesses:
 		return challenge.NewProver(idleDevice{}, s)
 	}
-	d, err := gpu.Open("cpu", s.Bytes())
+	d, err := device.Open("cpu", s.Bytes())
 	if err != nil {
 		return nil, err
 	}

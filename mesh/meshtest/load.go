@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -19,7 +19,7 @@ type Load struct {
 	Request       client.Request
 	Modest, Heavy *client.Client
 	// Endpoint has the key of Heavy. Its jobs are sent through it, so that they ignore the gateway's retry times.
-	Endpoint *mesh.Endpoint
+	Endpoint *transport.Endpoint
 	// ModestRate is the modest tenant's jobs per second.
 	ModestRate float64
 }

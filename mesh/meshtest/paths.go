@@ -7,8 +7,8 @@ import (
 
 	"github.com/quic-go/quic-go/testutils/simnet"
 
-	"idlemesh/mesh"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/transport"
 )
 
 // A Packet describes a packet on the simulated network.
@@ -44,13 +44,13 @@ func (f *fabric) latency(fallback time.Duration) func(simnet.Packet) time.Durati
 
 // Endpoint returns a bare endpoint for key that knows the address of every node, for tests that send RPCs themselves.
 // It is closed when the test ends.
-func (m *Mesh) Endpoint(key identity.Key) *mesh.Endpoint {
+func (m *Mesh) Endpoint(key identity.Key) *transport.Endpoint {
 	m.t.Helper()
 	cert, err := key.Certificate()
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	e, err := mesh.New(m.net.socket(m.t, m.net.addr(), 5*time.Millisecond), cert, mesh.Config{})
+	e, err := transport.New(m.net.socket(m.t, m.net.addr(), 5*time.Millisecond), cert, transport.Config{})
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -18,7 +18,7 @@ import (
 type rawTenant struct {
 	t     *testing.T
 	key   identity.Key
-	open  *mesh.Endpoint
+	open  *transport.Endpoint
 	blobs *blob.Store
 	mesh  record.Mesh
 	terms record.Job

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
@@ -24,7 +24,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/worker"
@@ -33,7 +33,7 @@ import (
 var modelChecks = flag.Int("model-checks", 0, "least number of checks in TestHonestModelRunsPass")
 
 // A slowCPU waits before each command list, so that a failure can interrupt a task.
-type slowCPU struct{ gpu.Backend }
+type slowCPU struct{ device.Backend }
 
 func (s slowCPU) Launch(stop <-chan struct{}, list []kernel.Command) error {
 	time.Sleep(10 * time.Millisecond)
@@ -41,8 +41,8 @@ func (s slowCPU) Launch(stop <-chan struct{}, list []kernel.Command) error {
 }
 
 func slowWorker(ctx context.Context) (*sandbox.Process, error) {
-	return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
-		return gpu.New(slowCPU{cpu.New(quota)}, quota), nil
+	return worker.InProcessWith(ctx, func(_ string, quota uint64) (*device.Device, error) {
+		return device.New(slowCPU{cpu.New(quota)}, quota), nil
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 	"testing/fstest"
 	"time"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
@@ -47,7 +47,7 @@ type timedDevice struct {
 }
 
 type timedBackend struct {
-	gpu.Backend
+	device.Backend
 	*timedDevice
 }
 
@@ -68,11 +68,11 @@ func (b timedBackend) Launch(stop <-chan struct{}, list []kernel.Command) error 
 
 func (d *timedDevice) workers(cheat meshtest.Cheat) sandbox.StartFunc {
 	return func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(name string, quota uint64) (*gpu.Device, error) {
-			if name == gpu.Replay { // The check of a service's bill computes nothing, so it takes no device's time.
-				return gpu.Open(name, quota)
+		return worker.InProcessWith(ctx, func(name string, quota uint64) (*device.Device, error) {
+			if name == device.Replay { // The check of a service's bill computes nothing, so it takes no device's time.
+				return device.Open(name, quota)
 			}
-			return gpu.New(timedBackend{cheat.Backend(quota), d}, quota), nil
+			return device.New(timedBackend{cheat.Backend(quota), d}, quota), nil
 		})
 	}
 }

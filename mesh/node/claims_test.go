@@ -8,14 +8,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/node"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 
@@ -36,7 +36,7 @@ func realSeller() *meshtest.Node {
 // benchmarked restarts a CPU provider with a benchmark of 10 ‰ of the reference GPU.
 func benchmarked(t *testing.T, n *meshtest.Node) {
 	n.Stop()
-	b := record.Bench{Model: "cpu", Backend: "cpu", Hardware: orFatal(gpu.Open("cpu", 0))(t).Hardware(), FLOPS: 2e9,
+	b := record.Bench{Model: "cpu", Backend: "cpu", Hardware: orFatal(device.Open("cpu", 0))(t).Hardware(), FLOPS: 2e9,
 		Bandwidth: 1e12, At: record.At(time.Now())}
 	must(t, provider.StoreBench(filepath.Join(n.Config.Dir, node.BenchFile), orFatal(record.Sign(n.Key, b))(t)))
 	n.Start()

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -71,7 +71,7 @@ func (s calledService) awaitPath(name string) wire.Peer {
 	return wire.Peer{}
 }
 
-func (s calledService) routes(e *mesh.Endpoint) []wire.Route {
+func (s calledService) routes(e *transport.Endpoint) []wire.Route {
 	s.t.Helper()
 	rep, err := wire.Call(s.t.Context(), e, s.m.Gate.Key.ID(), wire.Routes, wire.RoutesRequest{Job: s.job})
 	return orFatal(rep.Routes, err)(s.t)
@@ -233,7 +233,7 @@ func TestPromisedLatencyIsMeasuredByTheGateway(t *testing.T) {
 	})
 }
 
-func upgradeError[Q, R any](ctx context.Context, e *mesh.Endpoint, to record.NodeID, v wire.RPC[Q, R], q Q) error {
+func upgradeError[Q, R any](ctx context.Context, e *transport.Endpoint, to record.NodeID, v wire.RPC[Q, R], q Q) error {
 	_, s, err := wire.Upgrade(ctx, e, to, v, q)
 	if err == nil {
 		s.Close()
@@ -241,7 +241,7 @@ func upgradeError[Q, R any](ctx context.Context, e *mesh.Endpoint, to record.Nod
 	return err
 }
 
-func callError[Q, R any](ctx context.Context, e *mesh.Endpoint, to record.NodeID, v wire.RPC[Q, R], q Q) error {
+func callError[Q, R any](ctx context.Context, e *transport.Endpoint, to record.NodeID, v wire.RPC[Q, R], q Q) error {
 	_, err := wire.Call(ctx, e, to, v, q)
 	return err
 }
@@ -255,7 +255,7 @@ func TestPathAuthorizationTable(t *testing.T) {
 		call := wire.InvokeRequest{Job: s.job, Lease: r.Lease, Seq: 1}
 		introduce := wire.IntroduceRequest{Job: s.job, Lease: r.Lease}
 		relay := wire.RelayRequest{Job: s.job, Lease: r.Lease}
-		for _, e := range []*mesh.Endpoint{tenant, stranger} {
+		for _, e := range []*transport.Endpoint{tenant, stranger} {
 			for name, tc := range map[string]struct {
 				err       error
 				forTenant bool
@@ -307,7 +307,7 @@ func TestPathsNeedARunningLeaseOfTheService(t *testing.T) {
 		}
 		_, relay, err := wire.Upgrade(ctx, e, gate, wire.Relay, wire.RelayRequest{Job: s.job, Lease: lease})
 		must(t, err)
-		link := orFatal(e.DialRelay(ctx, s.m.Sellers[0].Key.ID(), mesh.Relay{Stream: relay}))(t)
+		link := orFatal(e.DialRelay(ctx, s.m.Sellers[0].Key.ID(), transport.Relay{Stream: relay}))(t)
 		must(t, s.c.Cancel(ctx, s.job))
 		until(t, s.c, s.job, wire.Ended)
 		refused("ended lease", s.job, lease, wire.NotFound)
@@ -363,7 +363,7 @@ func TestRelaysAreBoundedPerLease(t *testing.T) {
 			if err = refusal; err != nil {
 				break
 			}
-			orFatal(e.DialRelay(ctx, r.Node, mesh.Relay{Stream: relay}))(t)
+			orFatal(e.DialRelay(ctx, r.Node, transport.Relay{Stream: relay}))(t)
 		}
 		if open != 16 || !wire.Is(err, wire.Unavailable) {
 			t.Errorf("%d relays opened, then: %v", open, err)

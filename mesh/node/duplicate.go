@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -101,7 +101,7 @@ func (n *Node) memberAddresses() (addrs []string) {
 func (n *Node) statusAt(ctx context.Context, addr string) (s wire.StatusReply) {
 	ctx, cancel := context.WithTimeout(ctx, keyCheckTimeout)
 	defer cancel()
-	if link, err := n.endpoint.DialAt(ctx, n.ID(), mesh.Host(addr)); err == nil {
+	if link, err := n.endpoint.DialAt(ctx, n.ID(), transport.Host(addr)); err == nil {
 		defer link.Close()
 		s, _ = wire.Call(ctx, link, n.ID(), wire.Status, wire.StatusRequest{})
 	}

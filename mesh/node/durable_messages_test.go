@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox/trace"
 )
@@ -34,7 +34,7 @@ func startStore(t *testing.T) *storeService {
 		n.Config.Workers.Device = "cpu"
 	}
 	s := new(storeService)
-	providers[0].Config.Network.Intercept = func(_ string, next mesh.Handler) mesh.Handler {
+	providers[0].Config.Network.Intercept = func(_ string, next transport.Handler) transport.Handler {
 		return func(ctx context.Context, from record.NodeID, stream io.ReadWriteCloser) {
 			next(ctx, from, noTransfers{stream, &s.refuse})
 		}

@@ -9,7 +9,7 @@ import (
 
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/worker"
@@ -78,7 +78,7 @@ func advertiseOnly(ctx context.Context, key identity.Key, m record.Mesh, adverti
 	if err != nil {
 		return err
 	}
-	e, err := mesh.New(socket, cert, mesh.Config{})
+	e, err := transport.New(socket, cert, transport.Config{})
 	if err != nil {
 		return err
 	}

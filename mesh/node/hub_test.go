@@ -11,8 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"idlemesh/mesh/blob/hub/hubtest"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/internal/hub/hubtest"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )

@@ -17,7 +17,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )

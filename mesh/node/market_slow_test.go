@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
-	"idlemesh/mesh/explain"
+	"idlemesh/mesh/market/auction"
+	"idlemesh/mesh/market/explain"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -9,11 +9,11 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/explain"
+	"idlemesh/mesh/market/auction"
+	"idlemesh/mesh/market/explain"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

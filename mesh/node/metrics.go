@@ -9,7 +9,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -13,11 +13,11 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -154,7 +154,7 @@ func (p replayer) earn(c *client.Client, r client.Request) (paid, rate record.Am
 	wire.HandleStream(mux, wire.Start, p.start)
 	ctx, cancel := context.WithCancel(t.Context())
 	end, done := p.m.Endpoint(p.key), make(chan error)
-	go func() { done <- end.Serve(ctx, map[string]mesh.Handler{mesh.Control: mux.Serve}) }()
+	go func() { done <- end.Serve(ctx, map[string]transport.Handler{transport.Control: mux.Serve}) }()
 	defer func() { cancel(); <-done }()
 
 	q := wire.FeatureAdvert{Features: record.AllFeatures | record.FeatureExact, Supports: record.LatestLevel}

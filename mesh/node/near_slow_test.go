@@ -3,19 +3,15 @@
 package node_test
 
 import (
-	"context"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/internal/latency"
+	"idlemesh/mesh/market/auction"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/serving/catalogue"
-	"idlemesh/mesh/serving/replica"
 	"idlemesh/mesh/wire"
 )
 
@@ -122,31 +118,4 @@ func TestNearMeReachesProvidersOfOtherGateways(t *testing.T) {
 			t.Errorf("the job got %+v", e)
 		}
 	})
-}
-
-// Slow: it simulates a whole mesh.
-func TestServePlacesNearItself(t *testing.T) {
-	for name, tc := range map[string]struct {
-		level  record.Level
-		direct bool
-		want   int
-	}{"direct": {0, true, 1}, "level 1": {record.LevelBase, true, 1}, "through the gateway": {0, false, 0}} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				m := newLineMesh(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: tc.level}, 0, 95)
-				if !tc.direct {
-					onlyThroughGateway(m.Mesh)
-				}
-				server := replica.Mesh{Client: m.c, Server: "test", Log: slog.New(slog.DiscardHandler),
-					Terms: client.Request{Module: meshtest.CountingService(0), MaxPrice: meshtest.Price}}
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				defer cancel()
-				job := orFatal(server.Launch(ctx, &catalogue.Entry{Name: "model"}, nil))(t)
-				job.Stop()
-				if job.Node != m.Sellers[tc.want].Key.ID() {
-					t.Errorf("the replica is not on provider %d", tc.want)
-				}
-			})
-		})
-	}
 }

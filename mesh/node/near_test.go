@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -131,7 +131,7 @@ func TestNearMeRefusesInvalidRequests(t *testing.T) {
 	})
 }
 
-func (m lineMesh) introducePing(t *testing.T, e *mesh.Endpoint) (wire.PingRoute, error) {
+func (m lineMesh) introducePing(t *testing.T, e *transport.Endpoint) (wire.PingRoute, error) {
 	return wire.Call(t.Context(), e, m.Gate.Key.ID(), wire.IntroducePing,
 		wire.IntroducePingRequest{Node: m.Sellers[0].Key.ID()})
 }
@@ -140,7 +140,7 @@ func TestPingsNeedAnIntroduction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newLineMesh(t, oneGateway, 90)
 		tenant, stranger, provider := m.Endpoint(m.Tenant), m.Endpoint(meshtest.NewKey(t)), m.Sellers[0].Key.ID()
-		answered := func(e *mesh.Endpoint) (n int) {
+		answered := func(e *transport.Endpoint) (n int) {
 			for range 2 * wire.PingsEach {
 				if _, err := wire.MeasureRTT(t.Context(), e, provider); err == nil {
 					n++

@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
-	"idlemesh/mesh/address"
-	"idlemesh/mesh/author"
+	"idlemesh/mesh/transport"
+	"idlemesh/mesh/transport/address"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // Network holds optional network settings. The zero value is usable.
@@ -33,7 +33,7 @@ type Network struct {
 	// Refused, if not nil, is called for each request that fails authorization.
 	Refused func(peer record.NodeID, why error)
 	// Intercept, if not nil, wraps the handler of each protocol. Tests inject faults with it.
-	Intercept func(protocol string, next mesh.Handler) mesh.Handler
+	Intercept func(protocol string, next transport.Handler) transport.Handler
 }
 
 // addressesEvery is how often a node refreshes the addresses of gateways and keepers.
@@ -75,7 +75,7 @@ func (n *Node) connect() (err error) {
 	return nil
 }
 
-func (n *Node) listen() (end *mesh.Endpoint, err error) {
+func (n *Node) listen() (end *transport.Endpoint, err error) {
 	cert, err := n.key.Certificate()
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (n *Node) listen() (end *mesh.Endpoint, err error) {
 	}
 	tcp, err := n.listenTCP(pc.LocalAddr())
 	if err == nil {
-		end, err = mesh.New(pc, cert, mesh.Config{
+		end, err = transport.New(pc, cert, transport.Config{
 			Protocols: n.protocols(), TCP: tcp, Proxy: n.cfg.Network.Proxy,
 			Metrics: n.cfg.Network.Metrics, Log: n.cfg.Log,
 		})
@@ -151,7 +151,7 @@ func (n *Node) learnAddresses(m record.Mesh) {
 	n.endpoint.LearnMesh(m, n.cfg.Network.Book.All())
 	for id, addr := range n.cfg.Addrs {
 		if addr != "" && id != n.ID() {
-			n.endpoint.Move(id, mesh.Host(addr))
+			n.endpoint.Move(id, transport.Host(addr))
 		}
 	}
 }

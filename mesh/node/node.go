@@ -23,18 +23,18 @@ import (
 	"idlemesh/ledger"
 	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/auditor"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/gateway"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/clock"
 	"idlemesh/mesh/keeper"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider"
+	"idlemesh/mesh/provider/policy"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 	"idlemesh/sandbox"
 )
 
@@ -134,7 +134,7 @@ type Node struct {
 	key      identity.Key
 	mesh     record.Signed[record.Mesh]
 	view     *wire.View // the mesh with the members in force
-	endpoint *mesh.Endpoint
+	endpoint *transport.Endpoint
 	picker   *wire.Picker // shares the health of keepers and gateways among the roles
 	blobs    *blob.Store
 	author   *author.Author

@@ -10,12 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox/wasmbin"
 )
@@ -132,7 +132,7 @@ func TestWrongResultOfAnOwnKernelIsFoundAndUpheld(t *testing.T) {
 }
 
 func TestWrongCompilerCostsNoFineAndStopsOnlyOwnKernels(t *testing.T) {
-	wrong := meshtest.Cheat(func(meshtest.Call) error { return fmt.Errorf("%w: item 3 differs", gpu.ErrCompiler) })
+	wrong := meshtest.Cheat(func(meshtest.Call) error { return fmt.Errorf("%w: item 3 differs", device.ErrCompiler) })
 	synctest.Test(t, func(t *testing.T) {
 		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return c.Op == kernel.Custom }))
 		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed

@@ -10,7 +10,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/explain"
+	"idlemesh/mesh/market/auction"
+	"idlemesh/mesh/market/explain"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )

@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger"
 	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/keeper"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -22,7 +22,7 @@ func (n *Node) openQuorum(c ledger.Config) (keeper.Quorum, error) {
 		CommitTimeout: n.cfg.CommitTimeout,
 		FS:            c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
 		Open: func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
-			return n.endpoint.Open(ctx, to, mesh.Raft)
+			return n.endpoint.Open(ctx, to, transport.Raft)
 		},
 	})
 	if err != nil {
@@ -80,18 +80,20 @@ func (n *Node) awaitSecondKeeper(ctx context.Context) bool {
 }
 
 func (n *Node) protocols() []string {
-	all := []string{mesh.Control, mesh.Blob, mesh.Lane, mesh.Direct}
+	all := []string{transport.Control, transport.Blob, transport.Lane, transport.Direct}
 	if n.cfg.Keeper {
-		all = append(all, mesh.Raft)
+		all = append(all, transport.Raft)
 	}
 	return all
 }
 
-func (n *Node) handlers() map[string]mesh.Handler {
-	all := map[string]mesh.Handler{mesh.Control: n.mux.Serve, mesh.Blob: n.blobs.Serve, mesh.Lane: n.blobs.Serve}
-	all[mesh.Direct] = n.mux.Serve
+func (n *Node) handlers() map[string]transport.Handler {
+	all := map[string]transport.Handler{
+		transport.Control: n.mux.Serve, transport.Direct: n.mux.Serve,
+		transport.Blob: n.blobs.Serve, transport.Lane: n.blobs.Serve,
+	}
 	if n.cfg.Keeper {
-		all[mesh.Raft] = n.serveRaft
+		all[transport.Raft] = n.serveRaft
 	}
 	if intercept := n.cfg.Network.Intercept; intercept != nil {
 		for protocol, handler := range all {
@@ -126,7 +128,7 @@ func (n *Node) learnMembersFrom(ctx context.Context, peer record.NodeID, s io.Re
 	if n.view.Fetch(ctx, n.endpoint, peer) == nil {
 		return
 	}
-	if link, err := n.endpoint.DialAt(ctx, peer, mesh.Host(remote.RemoteAddr().String())); err == nil {
+	if link, err := n.endpoint.DialAt(ctx, peer, transport.Host(remote.RemoteAddr().String())); err == nil {
 		defer link.Close()
 		_ = n.view.Fetch(ctx, link, peer) // After a failure, the peer's next Raft stream causes a retry.
 	}

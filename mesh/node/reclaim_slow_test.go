@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -16,8 +16,8 @@ import (
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/duty"
 	"idlemesh/mesh/keeper"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )

@@ -10,9 +10,9 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 func postBan(t *testing.T, m *meshtest.Mesh, c *client.Client, b record.Ban) {

@@ -9,9 +9,9 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 // A provider that refuses a workload is passed over without a lease, even for a job that has no retries.

@@ -19,7 +19,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"lukechampine.com/blake3"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
@@ -211,7 +211,7 @@ func checkUndisturbed(t *testing.T, c *client.Client, wasm []byte, r record.Rece
 	}
 	h.blobs[spec.Module.Blob] = wasm
 	spec.Replay = sandbox.Input{Blob: "tape", Size: int64(len(h.blobs["tape"]))}
-	pool := sandbox.NewPool(sandbox.Config{Device: gpu.Replay, Log: slog.New(slog.DiscardHandler)})
+	pool := sandbox.NewPool(sandbox.Config{Device: device.Replay, Log: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- pool.Run(ctx) }()

@@ -11,7 +11,7 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/node"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/workload"
 )
 
 // leaveUndelivered runs a task, and stops its provider before the delivery.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

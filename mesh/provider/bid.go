@@ -11,8 +11,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/provider/internal/host"

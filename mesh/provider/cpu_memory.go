@@ -10,8 +10,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/provider/policy"
 )
 
 // A CPU sells one amount of memory to all tenants together. Few jobs state their need, so any task may allocate all of

@@ -15,9 +15,9 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/history"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/history"
 	"idlemesh/mesh/provider/internal/telemetry"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )

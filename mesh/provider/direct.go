@@ -5,14 +5,14 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/provider/internal/direct"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
 // RegisterPaths registers the RPCs with which tenants call their services over direct and relayed paths. The endpoint
 // must be the one that serves m.
-func (p *Provider) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
+func (p *Provider) RegisterPaths(m *wire.Mux, e *transport.Endpoint) {
 	wire.Handle(m, wire.Proxied, p.proxied)
 	direct.RegisterPaths(m, directNode{p}, direct.Config{Endpoint: e, Open: p.cfg.Open, Blobs: p.cfg.Blobs})
 	p.env.Endpoint = e
@@ -21,7 +21,7 @@ func (p *Provider) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 
 // RegisterPings registers the RPCs with which tenants ping the provider before they have a lease. The endpoint must be
 // the one that serves m.
-func (p *Provider) RegisterPings(m *wire.Mux, e *mesh.Endpoint) {
+func (p *Provider) RegisterPings(m *wire.Mux, e *transport.Endpoint) {
 	direct.RegisterPings(m, directNode{p}, direct.Config{Endpoint: e, Open: p.cfg.Open, Blobs: p.cfg.Blobs})
 }
 

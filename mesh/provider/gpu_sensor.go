@@ -3,8 +3,8 @@ package provider
 import (
 	"fmt"
 
-	"idlemesh/gpu/nvml"
-	"idlemesh/mesh/policy"
+	"idlemesh/gpu/device/nvml"
+	"idlemesh/mesh/provider/policy"
 )
 
 // A GPUSensor is the Sensor of one NVIDIA GPU. It selects the sample with its UUID or, if that is empty, the

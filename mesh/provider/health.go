@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )

@@ -14,9 +14,9 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/envtest"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"

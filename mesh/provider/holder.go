@@ -9,9 +9,9 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/env"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/journal"
 	"idlemesh/mesh/provider/internal/lease"
 	"idlemesh/mesh/provider/internal/messages"
 	"idlemesh/mesh/provider/internal/telemetry"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

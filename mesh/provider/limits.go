@@ -9,8 +9,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/host"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -1,8 +1,8 @@
 package provider
 
 import (
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/host"
+	"idlemesh/mesh/provider/policy"
 )
 
 // A Machine is the computer that a provider shares with its owner.

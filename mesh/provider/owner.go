@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/history"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/history"
 	"idlemesh/mesh/provider/internal/lease"
 	"idlemesh/mesh/provider/internal/telemetry"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

@@ -4,12 +4,12 @@ import (
 	"context"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/provider/internal/lease"
 	"idlemesh/mesh/provider/internal/recompute"
 	"idlemesh/mesh/provider/internal/telemetry"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 // A partsHost lets the provider's parts reach its state. The methods are not the Provider's own, because they would be

@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
-	"idlemesh/mesh/durable"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/atomicfile"
+	"idlemesh/mesh/provider/policy"
 )
 
 // restorePause starts the provider paused if the owner had paused it before the last restart.
@@ -34,7 +34,7 @@ func (p *Provider) setCommand(command policy.OwnerCommand) error {
 	case p.cfg.PauseFile == "" || command == policy.Drain:
 		return nil
 	case command == policy.Pause:
-		return durable.WriteFile(p.cfg.PauseFile, nil)
+		return atomicfile.WriteFile(p.cfg.PauseFile, nil)
 	}
 	if err := os.Remove(p.cfg.PauseFile); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/provider/policy"
 )
 
 // A durable service never finishes by itself, so a node that plans to stop has it take a last snapshot and leave.

@@ -1,6 +1,6 @@
 package provider
 
-import "idlemesh/mesh/policy"
+import "idlemesh/mesh/provider/policy"
 
 // A PresenceFunc returns those of the given signals that show the owner at the machine now. It is called about once
 // a second, must be safe for concurrent use, and reports signals that it cannot read by itself.

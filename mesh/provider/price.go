@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 // priceState holds the inputs of dynamic pricing.

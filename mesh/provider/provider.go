@@ -1,8 +1,8 @@
 // Package provider sells a machine's idle time. It advertises, bids, runs leases in worker processes and signs
 // receipts.
 //
-// Package mesh/policy decides what is for sale, when and at what price. The provider's own process never compiles a
-// module or opens a device; it gets device information from a worker. A Provider is safe for concurrent use.
+// Package mesh/provider/policy decides what is for sale, when and at what price. The provider's own process never
+// compiles a module or opens a device; it gets device information from a worker. A Provider is safe for concurrent use.
 //
 // # Terms
 //
@@ -29,7 +29,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/advertiser"
 	"idlemesh/mesh/provider/internal/collector"
 	"idlemesh/mesh/provider/internal/dispute"
@@ -43,6 +42,7 @@ import (
 	"idlemesh/mesh/provider/internal/recompute"
 	"idlemesh/mesh/provider/internal/tenants"
 	"idlemesh/mesh/provider/internal/uplink"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )

@@ -7,8 +7,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/envtest"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

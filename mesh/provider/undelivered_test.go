@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/envtest"
 	"idlemesh/mesh/provider/internal/owed"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

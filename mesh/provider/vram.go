@@ -8,8 +8,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/provider/internal/lease"
-	"idlemesh/mesh/workload"
 )
 
 // minDefaultShare is the GPU memory that the default number of slots leaves for each task.

@@ -1,8 +1,8 @@
 package provider
 
 import (
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 // workloadRules returns the owner's workload rules, or nil if it has none.

@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/provider/internal/envtest"
 	"idlemesh/mesh/provider/internal/executor"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 // A provider's workload rules hold even if the gateway is too old to apply them, or ignores them.

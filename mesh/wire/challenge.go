@@ -1,6 +1,6 @@
 package wire
 
-import "idlemesh/gpu/challenge"
+import "idlemesh/gpu/device/challenge"
 
 // A ChallengeRequest asks a provider to prepare a test of one device.
 type ChallengeRequest struct {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A Code classifies an Error. Only package cli maps codes to exit statuses.
+// A Code classifies an Error. Only meshctl maps codes to exit statuses.
 type Code uint8
 
 // Error codes.

@@ -2,7 +2,7 @@ package wire
 
 import (
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/workload"
+	"idlemesh/mesh/market/workload"
 )
 
 // An AdvertRequest renews a provider's advert.

@@ -11,7 +11,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // A MembersRequest asks a node for the mesh's membership chain.
@@ -121,7 +121,7 @@ func (v *View) Accept(chain []byte) error {
 		return nil
 	}
 	if v.path != "" {
-		if err = durable.WriteFile(v.path, chain); err != nil {
+		if err = atomicfile.WriteFile(v.path, chain); err != nil {
 			err = fmt.Errorf("store the membership chain: %w", err)
 		}
 	}

@@ -126,7 +126,7 @@ const (
 	idleTimeout = 2 * time.Minute
 )
 
-// Serve is a mesh.Handler that answers the requests on one stream sequentially.
+// Serve is a transport.Handler that answers the requests on one stream sequentially.
 func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 	defer s.Close()
 	timeout := time.AfterFunc(requestTimeout, func() { interrupt(s) })

@@ -1,7 +1,7 @@
 package wire
 
 import (
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/ledger/record"
 )
 

@@ -30,7 +30,7 @@ import (
 // Protocol is the ALPN name for RPCs.
 const Protocol = "idlemesh/1"
 
-// An Opener opens streams to nodes; *mesh.Endpoint is one.
+// An Opener opens streams to nodes; *transport.Endpoint is one.
 type Opener interface {
 	Open(ctx context.Context, to record.NodeID, proto string) (io.ReadWriteCloser, error)
 }

@@ -2,7 +2,7 @@ package frame
 
 // A Setup configures a worker process for its whole lifetime.
 type Setup struct {
-	Device string `cbor:"1,keyasint,omitempty"` // device name, as accepted by gpu.Open
+	Device string `cbor:"1,keyasint,omitempty"` // device name, as accepted by device.Open
 	VRAM   uint64 `cbor:"2,keyasint,omitempty"` // device memory quota in bytes; 0 means all
 	Memory uint64 `cbor:"3,keyasint,omitempty"` // process memory limit in bytes; 0 means none
 	// Dir holds precompiled modules and is the only directory that the worker may read. Empty means no file access.

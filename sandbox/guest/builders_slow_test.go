@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/sandboxtest"
@@ -20,7 +20,7 @@ import (
 
 // A recorder is a backend that keeps the commands that passed validation, and does not run them.
 type recorder struct {
-	gpu.Backend
+	device.Backend
 	cmds []kernel.Command
 }
 
@@ -157,9 +157,9 @@ func TestBufferHoldsARangeOfAnInput(t *testing.T) {
 }
 
 // onBackend returns the configuration of a pool that runs modules in this process, on the given backend.
-func onBackend(b gpu.Backend) sandbox.Config {
+func onBackend(b device.Backend) sandbox.Config {
 	start := func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(string, uint64) (*gpu.Device, error) { return gpu.New(b, 0), nil })
+		return worker.InProcessWith(ctx, func(string, uint64) (*device.Device, error) { return device.New(b, 0), nil })
 	}
 	return sandbox.Config{Start: start, Spares: -1}
 }

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"unsafe"
 
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 )
 

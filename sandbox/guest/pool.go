@@ -17,7 +17,7 @@ const MaxMessage = 256<<10 - 4
 // again, and their calls return this error about once a second until the pool is complete.
 var ErrPoolChanged = errors.New("pool: the ranks have changed")
 
-// These are the first bytes of replies; see package mesh/pool.
+// These are the first bytes of replies; see package mesh/wire/pool.
 const (
 	replySuccess      = 0
 	replyRestart      = 2

@@ -3,7 +3,7 @@ package worker
 import (
 	"github.com/fxamacker/cbor/v2"
 
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/frame"
 )

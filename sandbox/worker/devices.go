@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
-	"idlemesh/sandbox/engine"
 	"idlemesh/sandbox/frame"
+	"idlemesh/sandbox/internal/engine"
 )
 
 // hostMemoryPerDevice raises a worker's memory limit for each further device, whose context needs host memory too.
@@ -30,7 +30,7 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 	if s.Lockstep {
 		w.dev = w.dev.Lockstep()
 	}
-	w.devices = []*gpu.Device{w.dev}
+	w.devices = []*device.Device{w.dev}
 	for name := range strings.Lines(s.More) {
 		d, err := w.open(strings.TrimSuffix(name, "\n"), s.VRAM)
 		if err != nil {
@@ -50,7 +50,7 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 		}
 		d.WatchKernels(&kernelReporter{w: w, device: uint8(i)}, time.Now().Add(time.Duration(s.Isolate)*time.Millisecond))
 		d.OnLost(func(why error) {
-			w.fail(frame.Fault{Device: uint8(i), Lost: true, Hung: errors.Is(why, gpu.ErrHung)}, why)
+			w.fail(frame.Fault{Device: uint8(i), Lost: true, Hung: errors.Is(why, device.ErrHung)}, why)
 		})
 		if !s.Measures {
 			w.reportFaults(d, uint8(i))
@@ -60,12 +60,12 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 }
 
 // reportFaults makes the worker fail when one of its devices does.
-func (w *process) reportFaults(d *gpu.Device, index uint8) {
+func (w *process) reportFaults(d *device.Device, index uint8) {
 	// A device without a driver, which is the CPU, fails only if the tenant exceeds the host's limit of memory. Such a
 	// failure is no fault of the device.
 	isBehindDriver := hasDriver(d.Info().Backend)
 	d.OnFault(func(why error) {
-		if inCompiler := errors.Is(why, gpu.ErrCompiler); inCompiler || isBehindDriver {
+		if inCompiler := errors.Is(why, device.ErrCompiler); inCompiler || isBehindDriver {
 			w.fail(frame.Fault{Device: index, Compiler: inCompiler}, why)
 		}
 	})
@@ -82,14 +82,14 @@ func (w *process) fail(f frame.Fault, why error) {
 	w.die()
 }
 
-// A kernelReporter is the gpu.KernelWatcher of one device. Its frames fail only when the agent is gone.
+// A kernelReporter is the device.KernelWatcher of one device. Its frames fail only when the agent is gone.
 type kernelReporter struct {
 	w       *process
 	device  uint8
 	running string // The device runs one launch at a time, so no lock is needed.
 }
 
-// Running implements gpu.KernelWatcher.
+// Running implements device.KernelWatcher.
 func (r *kernelReporter) Running(name string) {
 	if name != r.running {
 		r.running = name
@@ -97,7 +97,8 @@ func (r *kernelReporter) Running(name string) {
 	}
 }
 
-// Wrong implements gpu.KernelWatcher. A worker that is dedicated to a test reports wrong kernels in its result instead.
+// Wrong implements device.KernelWatcher. A worker that is dedicated to a test reports wrong kernels in its result
+// instead.
 func (r *kernelReporter) Wrong(name, why string) {
 	if !r.w.measures {
 		_ = r.w.conn.Send(frame.TypeKernel, 0, frame.Kernel{Device: r.device, Name: name, Wrong: clipText(why)})
@@ -112,16 +113,16 @@ func (w *process) closeDevices() (err error) {
 }
 
 func (w *process) hasDriver() bool {
-	return slices.ContainsFunc(w.devices, func(d *gpu.Device) bool { return hasDriver(d.Info().Backend) })
+	return slices.ContainsFunc(w.devices, func(d *device.Device) bool { return hasDriver(d.Info().Backend) })
 }
 
 // openGroup opens a run's session on n devices. A worker that replays has one device, which serves as each of them.
 func (w *process) openGroup(n int, vram uint64, ref kernel.Reference) engine.Group {
-	devices := make([]*gpu.Device, n)
+	devices := make([]*device.Device, n)
 	for i := range devices {
 		devices[i] = w.devices[i%len(w.devices)]
 	}
-	return gpu.NewGroup(devices, vram, ref)
+	return device.NewGroup(devices, vram, ref)
 }
 
 func (w *process) moreInfo() (all []kernel.Info) {
@@ -140,9 +141,9 @@ func (w *process) moreMemory() (all []frame.Memory) {
 
 // sharedVRAM returns the device memory that this process shares with other workers. It is zero for the CPU and replay
 // backends.
-func sharedVRAM(d *gpu.Device) uint64 {
+func sharedVRAM(d *device.Device) uint64 {
 	switch d.Info().Backend {
-	case "cpu", gpu.Replay:
+	case "cpu", device.Replay:
 		return 0
 	}
 	return d.Quota()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/sandbox/frame"
 )
 
@@ -42,7 +42,7 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		return err
 	}
 	if q.Limit == 0 && !q.SelfTest && !q.Conform && !q.Load && !q.OwnKernels {
-		for _, p := range gpu.Paths() {
+		for _, p := range device.Paths() {
 			end.Paths = append(end.Paths, frame.Path{
 				Device: p.Device, Opens: p.Opens, Why: clipText(p.Why), UUID: p.UUID,
 			})
@@ -82,13 +82,13 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 }
 
 // sendStep reports progress. Like sendVerdict, it fails only when the agent is gone.
-func (w *process) sendStep(s gpu.Step) {
+func (w *process) sendStep(s device.Step) {
 	_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{
 		Done: uint32(s.Done), Total: uint32(s.Total), Name: s.Name, Fast: s.Fast, Case: s.Case,
 	})
 }
 
-func (w *process) sendVerdict(v gpu.Verdict) {
+func (w *process) sendVerdict(v device.Verdict) {
 	v.Why, v.Unavailable = clipText(v.Why), clipText(v.Unavailable)
 	_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{Verdict: new(frame.Verdict(v))})
 }
@@ -96,8 +96,8 @@ func (w *process) sendVerdict(v gpu.Verdict) {
 // testOwnKernels returns what the device lacks for own kernels, or the error of its compiler.
 func (w *process) testOwnKernels() (lacks string, _ error) {
 	err := w.dev.CheckOwnKernels()
-	if errors.Is(err, gpu.ErrNoOwnKernels) {
-		before, after, _ := strings.Cut(err.Error(), gpu.ErrNoOwnKernels.Error()+": ")
+	if errors.Is(err, device.ErrNoOwnKernels) {
+		before, after, _ := strings.Cut(err.Error(), device.ErrNoOwnKernels.Error()+": ")
 		return clipText(cmp.Or(after, before)), nil
 	}
 	return "", err
@@ -116,7 +116,7 @@ func (w *process) loadTest(ctx context.Context, q frame.Measure) (frame.Load, er
 }
 
 // benchmark returns the kernel.Measured or the kernel.Report that q asks for.
-func (w *process) benchmark(ctx context.Context, q frame.Measure, progress func(gpu.Step)) (any, error) {
+func (w *process) benchmark(ctx context.Context, q frame.Measure, progress func(device.Step)) (any, error) {
 	limit := time.Duration(q.Limit) * time.Millisecond
 	if !q.SelfTest {
 		return w.dev.Measure(ctx, limit, progress)

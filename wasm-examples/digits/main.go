@@ -12,8 +12,8 @@ import (
 	"os"
 
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/digits/convnet"
-	"idlemesh/wasm-examples/digits/samples"
+	"idlemesh/wasm-examples/digits/internal/convnet"
+	"idlemesh/wasm-examples/digits/internal/samples"
 )
 
 func main() {

@@ -14,7 +14,7 @@ import (
 
 	"idlemesh/gpu/textfile"
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/search/passage"
+	"idlemesh/wasm-examples/search/internal/passage"
 )
 
 func main() {

@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/sweep/classifier"
+	"idlemesh/wasm-examples/sweep/internal/classifier"
 )
 
 const steps = 300

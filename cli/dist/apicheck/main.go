@@ -3,8 +3,8 @@
 //	go run -C cli/dist/apicheck . OLD_DIR NEW_DIR
 //
 // It compiles a generated program that uses every old export, and then runs apidiff. apidiff reports a type that has
-// moved behind an alias as changed, so such reports are accepted: the program has already proved the types identical.
-// Names that the earlier checkout marks as deprecated may be gone.
+// moved to another package as changed, so such reports are accepted: the program has already proved the types
+// identical. Names that the earlier checkout marks as deprecated may be gone.
 package main
 
 import (
@@ -57,7 +57,7 @@ func run(oldDir, newDir string) error {
 			broken = append(broken, errors.New(change.Message))
 		}
 	}
-	fmt.Printf("%d old exports, fields and methods compile; apidiff reports %d aliased moves and %d other changes\n",
+	fmt.Printf("%d old exports, fields and methods compile; apidiff reports %d moved types and %d other changes\n",
 		uses, moved, len(broken))
 	return errors.Join(broken...)
 }

@@ -148,13 +148,25 @@ func funcType(s *types.Signature) *types.Signature {
 
 func (g *generator) typeString(t types.Type) string { return types.TypeString(t, g.qualifier) }
 
+// movedPackages maps old paths to new ones. Supported packages use these packages' types, but the release's manual
+// names none of them, so a program that follows it does not import them.
+var movedPackages = map[string]string{
+	"gpu":           "gpu/device",
+	"gpu/challenge": "gpu/device/challenge",
+	"mesh":          "mesh/transport",
+	"mesh/address":  "mesh/transport/address",
+	"mesh/auction":  "mesh/market/auction",
+	"mesh/author":   "mesh/wire/author",
+	"mesh/workload": "mesh/market/workload",
+}
+
 func (g *generator) qualifier(pkg *types.Package) string {
 	path := pkg.Path()
 	if isInternal(path) { // An export may have such a type, but the program cannot import it.
 		return "internal"
 	}
 	if rest, ours := strings.CutPrefix(path, g.oldPath+"/"); ours {
-		path = g.newPath + "/" + rest
+		path = g.newPath + "/" + cmp.Or(movedPackages[rest], rest)
 	}
 	if g.imports[path] == "" {
 		g.imports[path] = fmt.Sprintf("p%03d", len(g.imports))

@@ -17,16 +17,16 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/cli/dashboard"
+	"idlemesh/cli/internal/dashboard"
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/exchange/stripepay"
 	"idlemesh/cli/internal/lender"
-	"idlemesh/cli/localnode"
-	"idlemesh/mesh/serving/apikey"
-	"idlemesh/mesh/serving/catalogue"
-	"idlemesh/mesh/serving/openai"
-	"idlemesh/mesh/serving/replica"
-	"idlemesh/mesh/serving/web"
+	"idlemesh/cli/internal/localnode"
+	"idlemesh/cli/internal/serving/apikey"
+	"idlemesh/cli/internal/serving/catalogue"
+	"idlemesh/cli/internal/serving/openai"
+	"idlemesh/cli/internal/serving/replica"
+	"idlemesh/cli/internal/serving/web"
 )
 
 // routeTable lists each HTTP route with its server and its credential.
@@ -163,8 +163,8 @@ func lenderServer(t *testing.T) server {
 // checkServersAreKnown fails if the product's Go or Python source starts a server that checkRoutes does not cover.
 func checkServersAreKnown(t *testing.T) {
 	want := []string{
-		"cli/internal/exchange/http.go", "cli/internal/lender/lender.go", "cli/ledgercmd/cmd_exchange.go",
-		"mesh/serving/replica/lend.go", "mesh/serving/web/web.go",
+		"cli/internal/cmd/ledgercmd/cmd_exchange.go", "cli/internal/exchange/http.go", "cli/internal/lender/lender.go",
+		"cli/internal/serving/replica/lend.go", "cli/internal/serving/web/web.go",
 	}
 	starts := regexp.MustCompile(`http\.(Server\{|Serve\(|ListenAndServe|NewServeMux|Handle\(|HandleFunc\()|` +
 		`(?m:^\s*(import|from) (socket|socketserver|http\.server)\b)|asyncio\.start_`)

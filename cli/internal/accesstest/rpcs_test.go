@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -73,7 +73,7 @@ func checkRPCs(t *testing.T, isTeam bool) {
 type rpcCaller struct {
 	name, role string
 	id         record.NodeID
-	endpoint   *mesh.Endpoint
+	endpoint   *transport.Endpoint
 }
 
 // authorizationMesh starts a mesh whose gateways, keepers and providers are separate nodes, and runs a job on it. It
@@ -160,12 +160,12 @@ func runJob(t *testing.T, c *client.Client) (request client.Signed, receipt reco
 // An rpcCall sends one request, and returns the error of the first reply.
 type rpcCall struct {
 	name string
-	send func(ctx context.Context, from *mesh.Endpoint, to record.NodeID) error
+	send func(ctx context.Context, from *transport.Endpoint, to record.NodeID) error
 }
 
 func rpcCallOf[Q, R any](v wire.RPC[Q, R], q Q) rpcCall {
 	name := reflect.ValueOf(v).FieldByName("name").String()
-	return rpcCall{name, func(ctx context.Context, from *mesh.Endpoint, to record.NodeID) error {
+	return rpcCall{name, func(ctx context.Context, from *transport.Endpoint, to record.NodeID) error {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // A refusal is immediate, but a handler may wait.
 		defer cancel()
 		// Unlike Call, Upgrade never reuses a stream that a handler took over.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/sandbox"
 )
 

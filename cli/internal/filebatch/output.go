@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // A Result is what a model returns for an item. Its JSON field names are also a stored format.
@@ -100,7 +100,7 @@ func (j *journal) add(line outputLine) error {
 
 // rewrite replaces the file by one with a line for each item in order, and returns the errors among them.
 func (j *journal) rewrite(items []keyedItem) (failures []string, err error) {
-	err = durable.Write(j.Name(), func(w io.Writer) error {
+	err = atomicfile.Write(j.Name(), func(w io.Writer) error {
 		for _, item := range items {
 			var result Result
 			at := j.results[item.key]

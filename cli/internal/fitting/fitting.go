@@ -8,7 +8,7 @@ package fitting
 import (
 	"context"
 
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/mesh/client"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"

@@ -21,11 +21,11 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"idlemesh/cli"
+	"idlemesh/cli/internal/cmd"
 	"idlemesh/cli/internal/handover"
 	"idlemesh/cli/internal/interrupt"
+	"idlemesh/cli/internal/jobspec"
 	"idlemesh/cli/internal/proctest"
-	"idlemesh/cli/jobspec"
 	"idlemesh/ledger/record"
 )
 
@@ -51,7 +51,7 @@ func observedMeshctl() {
 			}
 		})
 	}
-	code := cli.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
+	code := cmd.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
 }

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/proctest"
-	"idlemesh/cli/localnode"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/onnx"

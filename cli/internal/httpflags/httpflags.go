@@ -11,10 +11,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/handover"
-	"idlemesh/cli/localnode"
-	"idlemesh/cli/term"
-	"idlemesh/mesh/serving/apikey"
-	"idlemesh/mesh/serving/web"
+	"idlemesh/cli/internal/localnode"
+	"idlemesh/cli/internal/serving/apikey"
+	"idlemesh/cli/internal/serving/web"
+	"idlemesh/cli/internal/term"
 )
 
 // Flags returns the HTTP flags of a command. The first argument describes the served content for the help text, and

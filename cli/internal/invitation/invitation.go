@@ -9,9 +9,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"idlemesh/cli/jobspec"
-	"idlemesh/cli/localnode"
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/jobspec"
+	"idlemesh/cli/internal/localnode"
+	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"

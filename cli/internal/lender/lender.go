@@ -16,12 +16,12 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/cli/localnode"
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/localnode"
+	"idlemesh/cli/internal/serving/catalogue"
+	"idlemesh/cli/internal/serving/replica"
+	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/serving/catalogue"
-	"idlemesh/mesh/serving/replica"
 )
 
 // Dir returns the directory in which a home's commands announce their pools on one mesh. Each holds a lock there,

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"idlemesh/cli/internal/fitting"
-	"idlemesh/cli/term"
-	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/cli/internal/serving/catalogue"
+	"idlemesh/cli/internal/term"
 )
 
 // CatalogueModel returns the model that a text names, if its files are on this machine and unchanged. A file of that

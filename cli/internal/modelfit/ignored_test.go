@@ -3,9 +3,9 @@ package modelfit
 import (
 	"testing"
 
-	"idlemesh/cli/internal/bundled"
+	"idlemesh/cli/internal/serving/preflight"
+	"idlemesh/cli/internal/toolchain/bundled"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/serving/preflight"
 )
 
 func TestEveryBundledModuleSaysWhatItIgnores(t *testing.T) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 
 	"idlemesh/cli/internal/fitting"
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/serving/preflight"
+	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/serving/preflight"
 )
 
 // FitLanguageModel checks a language model before it is uploaded, and returns what its module would ignore. It fails if

@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"idlemesh/cli/internal/fitting"
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/serving/preflight"
+	"idlemesh/cli/internal/term"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/serving/preflight"
 )
 
 // A Fitter implements fitting.Fitter. The zero value is ready to use.

@@ -11,13 +11,13 @@ import (
 	"strings"
 
 	"idlemesh/cli/internal/fitting"
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/workload"
+	"idlemesh/mesh/market/workload"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"idlemesh/cli/internal/fitting"
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/ledger/record"

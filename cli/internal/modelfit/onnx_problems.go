@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/humanize"

@@ -6,7 +6,7 @@ import (
 	"os"
 	"slices"
 
-	"idlemesh/cli/term"
+	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 func TestUnreadableSignalIsLoggedOncePerOutage(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"idlemesh/cli/localnode"
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"

@@ -14,7 +14,7 @@ import (
 // directory, it saves screenshots there.
 func TestDashboard(t *testing.T) {
 	t.Parallel()
-	dir := proctest.Source(t, "cli/dashboard/testdata")
+	dir := proctest.Source(t, "cli/internal/dashboard/testdata")
 	proctest.Need(t, "node", "chromium", dir+"/node_modules")
 	m := newMesh(t)
 	m.Timeout = 15 * time.Minute // The script limits each of its steps.

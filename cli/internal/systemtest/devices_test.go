@@ -40,13 +40,13 @@ const (
 )
 
 // fakeCUDA gives a party the fake CUDA driver, which computes with PoCL. Files in the mesh's directory control it; see
-// gpu/cuda/testdata/machine.h.
+// gpu/device/cuda/testdata/machine.h.
 func (m mesh) fakeCUDA(party, gpus string, flags ...string) {
 	proctest.Need(m, "gcc", "/usr/include/CL/cl.h")
 	m.WriteFile("gpus", []byte(gpus))
 	flags = append(flags, "-l:libOpenCL.so.1", fmt.Sprintf("-DMACHINE=%q", m.Dir),
-		fmt.Sprintf("-DKERNELS=%q", proctest.Source(m, "gpu/internal/simt/kernels")))
-	m.library("libcuda.so.1", "gpu/cuda/testdata/libcuda.c", flags...)
+		fmt.Sprintf("-DKERNELS=%q", proctest.Source(m, "gpu/device/internal/simt/kernels")))
+	m.library("libcuda.so.1", "gpu/device/cuda/testdata/libcuda.c", flags...)
 	m.AddEnv(party, "LD_LIBRARY_PATH="+m.Path("lib"))
 
 	// This fills PoCL's cache. Compiling on a busy machine could exceed a worker's time to start.
@@ -71,7 +71,7 @@ func TestEightGPUs(t *testing.T) {
 	t.Parallel()
 	m := gpuMesh{newPoCLMesh(t)}
 	m.fakeCUDA(provider, eightGPUs)
-	m.library("libnvidia-ml.so.1", "gpu/nvml/testdata/fake.c")
+	m.library("libnvidia-ml.so.1", "gpu/device/nvml/testdata/fake.c")
 	m.AddEnv(provider, "FAKE_NVML="+m.Path("nvml"))
 	m.ownerUses(noGPU)
 

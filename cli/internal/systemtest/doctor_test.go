@@ -93,7 +93,7 @@ func (m *installation) runUnconfined() {
 // useInterpreter builds a form of the PTX interpreter, which becomes the CUDA driver.
 func (m *installation) useInterpreter(source string, flags ...string) {
 	flags = append(flags, "-O2", "-DINTERPRETER", `-DLOG=""`, "-lm")
-	m.library("libcuda.so.1", "gpu/cuda/testdata/interpreter/"+source, flags...)
+	m.library("libcuda.so.1", "gpu/device/cuda/testdata/interpreter/"+source, flags...)
 }
 
 // findPlantedFaults expects doctor to name a wrong fast kernel and one that crashes, and a node to give the CPU's

@@ -47,7 +47,7 @@ func newFaultyMesh(t *testing.T) faultyMesh {
 	m := faultyMesh{newPoCLMesh(t)}
 	m.fakeCUDA(provider, oneGPU)
 	m.AddEnv(local, "LD_LIBRARY_PATH="+m.Path("lib"))
-	m.WriteFile("job.wasm", sandboxtest.Build(t, "../../../gpu/cuda/testdata/fastkernel"))
+	m.WriteFile("job.wasm", sandboxtest.Build(t, "../../../gpu/device/cuda/testdata/fastkernel"))
 	m.StartGateway("--parameter=test_claims=false") // A fake GPU lacks the memory that it reports.
 	m.AddTenant(tenant, gpuCredits)
 	return m
@@ -64,7 +64,7 @@ func (m faultyMesh) plant(fault string) {
 	m.WriteFile("faulty", []byte(fault))
 	m.Check(os.RemoveAll(m.Path("lib/libcublas.so.13")))
 	if fault == "cublas" {
-		m.library("libcublas.so.13", "gpu/cuda/testdata/libcublas.c", "-DFAULTS")
+		m.library("libcublas.so.13", "gpu/device/cuda/testdata/libcublas.c", "-DFAULTS")
 	}
 	for _, pattern := range []string{"kernels-off-*", "jit"} {
 		files, _ := filepath.Glob(m.Path("*", "*", "workers", pattern))

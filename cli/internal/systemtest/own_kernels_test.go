@@ -14,10 +14,11 @@ func TestOwnerAllowsOwnKernelsOnAGPU(t *testing.T) {
 	t.Parallel()
 	proctest.Need(t, "gcc", "make", "clang-22")
 	m := newMesh(t)
-	m.library("libcuda.so.1", "gpu/cuda/testdata/interpreter/libcuda.c", "-O2", "-DINTERPRETER", `-DLOG=""`, "-lm")
+	m.library("libcuda.so.1", "gpu/device/cuda/testdata/interpreter/libcuda.c", "-O2", "-DINTERPRETER", `-DLOG=""`, "-lm")
 	m.AddEnv(provider, "LD_LIBRARY_PATH="+m.Path("lib"))
 	m.startExactMesh("--device", "cuda:0", "--floor", "0")
-	request := []string{"submit", "--verify", proctest.Source(t, "cli/internal/kernellink/testdata/c"), "--", "math"}
+	project := proctest.Source(t, "cli/internal/toolchain/kernellink/testdata/c")
+	request := []string{"submit", "--verify", project, "--", "math"}
 	dryRun := append([]string{"submit", "--dry-run"}, request[1:]...)
 	m.Until("the test of the compiler", func() bool {
 		_, err := m.Try(tenant, dryRun...)

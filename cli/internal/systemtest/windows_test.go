@@ -43,11 +43,11 @@ func TestWindows(t *testing.T) {
 	t.Run("packages", func(t *testing.T) {
 		m := newWineMesh(t)
 		m.Timeout = 20 * time.Minute // The go command may have to compile everything.
-		m.goTest(nil, "./gpu/nvml", "./cli/internal/presence")
+		m.goTest(nil, "./gpu/device/nvml", "./cli/internal/presence")
 		m.goTest([]string{
 			"TestWindows", "TestEndsWithItsAgent", "TestCompaction", "TestConcurrentPutGetSweep", "TestErase",
 			"TestNodeLock", "TestKilledHolder",
-		}, "./sandbox", "./sandbox/worker", "./mesh/blob", "./cli/localnode")
+		}, "./sandbox", "./sandbox/worker", "./mesh/blob", "./cli/internal/localnode")
 	})
 }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )

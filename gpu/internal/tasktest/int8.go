@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/onnxtest"
@@ -29,7 +29,7 @@ const int8Step = `w = idlemesh.Variable initial
 	y = idlemesh.SGD loss w dw settings`
 
 // freeing adapts a session to onnx.Device.
-type freeing struct{ *gpu.Session }
+type freeing struct{ *device.Session }
 
 func (d freeing) Free(b kernel.Buffer) { _ = d.Session.Free(b) }
 
@@ -45,7 +45,7 @@ func pattern(name string, scale float32, rows, columns int) onnx.Tensor {
 
 // TrainInt8 trains a tiny traced model in int8, with the commands for a backend of that name. It returns the bytes of
 // the losses and of the final weights, or an error if the loss has not fallen.
-func TrainInt8(b gpu.Backend, backend string, steps int) ([]byte, error) {
+func TrainInt8(b device.Backend, backend string, steps int) ([]byte, error) {
 	const tokens, inputs, hidden, outputs = 130, 128, 136, 129
 	file := onnxtest.Graph{
 		Inputs: onnxtest.Values(onnx.Float32, "x", "settings"), Outputs: onnxtest.Values(onnx.Float32, "y"), Code: int8Step,
@@ -56,7 +56,7 @@ func TrainInt8(b gpu.Backend, backend string, steps int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	device := freeing{gpu.New(b, 0).Session(0, kernel.Reference{})}
+	device := freeing{device.New(b, 0).Session(0, kernel.Reference{})}
 	defer device.Close()
 	target := onnx.Target{Backend: backend, Kernels: kernel.LatestVersion, Precision: kernel.Int8Precision}
 	session, err := model.NewSessionFor(target, device)

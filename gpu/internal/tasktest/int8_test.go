@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device/cpu"
 )
 
 // CI also runs this test without AVX-512 and under qemu. The tests of the GPU backends compare them with the CPU.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -41,7 +41,7 @@ func appendNumbers[T int32 | float32](to []byte, numbers []T) []byte {
 }
 
 // generate passes the logits of each token to the callback, until that returns false or the session fails.
-func (m model) generate(s *gpu.Session, more func(generated int, logits []float32) bool) error {
+func (m model) generate(s *device.Session, more func(generated int, logits []float32) bool) error {
 	lm, err := llm.Open(modeltest.Device{Session: s, Input: m}, "model", m.open, contextLength)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (m model) generate(s *gpu.Session, more func(generated int, logits []float3
 	}
 }
 
-func (m model) decode(d *gpu.Device) (result []byte, err error) {
+func (m model) decode(d *device.Device) (result []byte, err error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	err = m.generate(s, func(generated int, logits []float32) bool {
@@ -74,7 +74,7 @@ func (m model) decode(d *gpu.Device) (result []byte, err error) {
 }
 
 // decodeBatch advances two sequences together, so that its launches have batch tables with several members.
-func (m model) decodeBatch(d *gpu.Device) (result []byte, err error) {
+func (m model) decodeBatch(d *device.Device) (result []byte, err error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	limits := llm.BatchLimits{Texts: 2, Context: contextLength, Cache: 2 * contextLength}
@@ -99,13 +99,13 @@ func (m model) decodeBatch(d *gpu.Device) (result []byte, err error) {
 }
 
 // train returns the adapter that some steps of LoRA give.
-func (m model) train(d *gpu.Device) ([]byte, error) {
+func (m model) train(d *device.Device) ([]byte, error) {
 	return m.learn(d, []transformer.Sequence{counting(5)}, 3)
 }
 
 // Finetune returns the adapter file that some steps of LoRA give for a GGUF model. The batch has a padded bucket of the
 // given length, another bucket, and a prompt.
-func Finetune(d *gpu.Device, file []byte, length, steps int) ([]byte, error) {
+func Finetune(d *device.Device, file []byte, length, steps int) ([]byte, error) {
 	batch := []transformer.Sequence{counting(length), counting(length - 1), counting(2)}
 	batch[0].Next[0] = -1
 	return model(file).learn(d, batch, steps)
@@ -122,7 +122,7 @@ func counting(length int) (s transformer.Sequence) {
 }
 
 // learn trains on a batch whose first sequence is the longest.
-func (m model) learn(d *gpu.Device, batch []transformer.Sequence, steps int) ([]byte, error) {
+func (m model) learn(d *device.Device, batch []transformer.Sequence, steps int) ([]byte, error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	f, err := gguf.Read(bytes.NewReader(m), int64(len(m)))

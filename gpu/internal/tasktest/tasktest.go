@@ -9,15 +9,15 @@ import (
 	"fmt"
 	"sync"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 )
 
 // A task does some work on a device, and returns bytes that depend on all of it.
 type task struct {
 	name string
-	run  func(*gpu.Device) ([]byte, error)
+	run  func(*device.Device) ([]byte, error)
 }
 
 // A Suite holds the tasks and their expected results. It is safe for concurrent use.
@@ -38,7 +38,7 @@ func New() (*Suite, error) {
 		{"zeros", zeros},
 		{"snapshots", snapshots},
 	}}
-	reference := gpu.New(cpu.New(0), 0)
+	reference := device.New(cpu.New(0), 0)
 	defer reference.Close()
 	for _, t := range s.tasks {
 		result, err := t.run(reference)
@@ -52,7 +52,7 @@ func New() (*Suite, error) {
 
 // Run runs every task on d at once, while further tasks are cancelled. It then hands the device back, and runs them all
 // again. The device has no buffers afterwards.
-func (s *Suite) Run(d *gpu.Device) error {
+func (s *Suite) Run(d *device.Device) error {
 	for _, when := range []string{"at first", "after a hand-back"} {
 		if err := errors.Join(s.runTogether(d), s.handBack(d)); err != nil {
 			return fmt.Errorf("%s: %w", when, err)
@@ -63,7 +63,7 @@ func (s *Suite) Run(d *gpu.Device) error {
 
 // runTogether runs all tasks at once on d, while other sessions are closed in the middle of decoding. Every task must
 // still give the CPU's result.
-func (s *Suite) runTogether(d *gpu.Device) error {
+func (s *Suite) runTogether(d *device.Device) error {
 	var running sync.WaitGroup
 	errs := make([]error, len(s.tasks)+1)
 	for i, t := range s.tasks {
@@ -85,7 +85,7 @@ func (s *Suite) runTogether(d *gpu.Device) error {
 }
 
 // cancelAfter closes a session from another goroutine while it decodes, once it has generated some tokens.
-func (s *Suite) cancelAfter(d *gpu.Device, tokens int) error {
+func (s *Suite) cancelAfter(d *device.Device, tokens int) error {
 	session, reached := d.Session(0, kernel.Reference{}), make(chan struct{})
 	var closing sync.WaitGroup
 	defer closing.Wait()
@@ -101,7 +101,7 @@ func (s *Suite) cancelAfter(d *gpu.Device, tokens int) error {
 		}
 		return true
 	})
-	if errors.Is(err, gpu.ErrClosed) || errors.Is(err, gpu.ErrBuffer) { // Close has freed the session's buffers.
+	if errors.Is(err, device.ErrClosed) || errors.Is(err, device.ErrBuffer) { // Close has freed the session's buffers.
 		return nil
 	}
 	return fmt.Errorf("cancellation: %w", err)
@@ -109,12 +109,12 @@ func (s *Suite) cancelAfter(d *gpu.Device, tokens int) error {
 
 // handBack does what a worker does when the owner reclaims the device: it shrinks the quota while its tasks are
 // stopped, and so evicts the cached weights.
-func (s *Suite) handBack(d *gpu.Device) error {
+func (s *Suite) handBack(d *device.Device) error {
 	var stopping sync.WaitGroup
 	errs := make([]error, 3)
 	for i := range errs {
 		stopping.Go(func() {
-			if err := s.cancelAfter(d, 2); !errors.Is(err, gpu.ErrQuota) {
+			if err := s.cancelAfter(d, 2); !errors.Is(err, device.ErrQuota) {
 				errs[i] = err
 			}
 			d.Resize(0)

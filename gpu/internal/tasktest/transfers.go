@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 )
 
@@ -20,7 +20,7 @@ func randomBytes(seed byte, n int) []byte {
 }
 
 // load uploads weights, and reads them back. It also returns the start of a new buffer, which must be zero.
-func load(d *gpu.Device) ([]byte, error) {
+func load(d *device.Device) ([]byte, error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	data := randomBytes(1, transferSize)
@@ -41,7 +41,7 @@ func load(d *gpu.Device) ([]byte, error) {
 }
 
 // zeros clears one of two buffers while a write to it may be in flight, and then changes its start. It returns both.
-func zeros(d *gpu.Device) ([]byte, error) {
+func zeros(d *device.Device) ([]byte, error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	var buffers [2]kernel.Buffer
@@ -66,7 +66,7 @@ func zeros(d *gpu.Device) ([]byte, error) {
 }
 
 // snapshots moves a buffer from session to session as a resumed task does, and changes it between the moves.
-func snapshots(d *gpu.Device) (state []byte, err error) {
+func snapshots(d *device.Device) (state []byte, err error) {
 	const handle = 1
 	held := kernel.Held{Last: handle, Buffers: []kernel.HeldBuffer{{Handle: handle, Size: transferSize}}}
 	state = randomBytes(2, transferSize)
@@ -79,7 +79,7 @@ func snapshots(d *gpu.Device) (state []byte, err error) {
 }
 
 // resume restores a session with one buffer, runs a kernel on it, and saves it to state again.
-func resume(d *gpu.Device, held kernel.Held, state []byte, round uint32) (kernel.Held, error) {
+func resume(d *device.Device, held kernel.Held, state []byte, round uint32) (kernel.Held, error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	if err := s.Restore(held, nil); err != nil {

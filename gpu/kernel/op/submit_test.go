@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/kernel/op"
 )

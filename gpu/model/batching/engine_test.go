@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -24,7 +24,7 @@ func load(t testing.TB, m modeltest.Model) (modeltest.Device, llm.Opener) {
 	if err := m.Write(&file); err != nil {
 		t.Fatal(err)
 	}
-	device, err := gpu.Open(*deviceName, 0)
+	device, err := device.Open(*deviceName, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

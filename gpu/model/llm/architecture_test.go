@@ -7,7 +7,7 @@ import (
 	"math"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -57,7 +57,7 @@ func TestPrefillMatchesDecode(t *testing.T) {
 
 // checked loads a model on a device that validates commands but computes nothing.
 func checked(t *testing.T, b []byte, steps int) (*llm.Model, error) {
-	d, err := gpu.Open(gpu.Replay, 0)
+	d, err := device.Open(device.Replay, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

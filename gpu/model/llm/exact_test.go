@@ -10,7 +10,7 @@ import (
 	"os"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -41,7 +41,7 @@ func (d logitsHasher) Submit(cmds []kernel.Command) (kernel.Event, error) {
 // checkLogits generates text on the device under test, and compares it and the bits of all its logits with recorded
 // ones.
 func checkLogits(t *testing.T, file []byte, prompt string, steps int, wantText, wantDigest string) {
-	device, err := gpu.Open(*deviceName, 0)
+	device, err := device.Open(*deviceName, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

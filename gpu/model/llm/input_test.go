@@ -5,14 +5,14 @@ import (
 	"io"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 )
 
 // The inputs type is a device that has a single job input and counts how often that input is loaded.
 type inputs struct {
-	*gpu.Session
+	*device.Session
 	file  []byte
 	loads int
 }
@@ -31,7 +31,7 @@ func TestLoadInput(t *testing.T) {
 	for version, group := range []int{0, 0, 32} {
 		w := randomWeights(small)
 		b := file(small, version, group, w)
-		dev := gpu.New(cpu.New(0), 0)
+		dev := device.New(cpu.New(0), 0)
 		var want []int32
 		for run, wantLoads := range []int{0, 1, 0} {
 			s := dev.Session(0, kernel.Reference{})

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 )
 
@@ -89,7 +89,7 @@ func file(c Config, version, group int, w [][]float32) []byte {
 // logits returns the logits after the last of tokens.
 func logits(t *testing.T, b []byte, tokens []int32) []float32 {
 	t.Helper()
-	s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{})
+	s := device.New(cpu.New(0), 0).Session(0, kernel.Reference{})
 	defer s.Close()
 	m, err := Load(s, bytes.NewReader(b), int64(len(b)), 0)
 	if err != nil {
@@ -147,7 +147,7 @@ func TestRefusesVersions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := tc.change(bytes.Clone(good))
-			s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{})
+			s := device.New(cpu.New(0), 0).Session(0, kernel.Reference{})
 			defer s.Close()
 			if _, err := Load(s, bytes.NewReader(b), int64(len(b)), 0); !errors.Is(err, ErrFormat) ||
 				!strings.Contains(err.Error(), tc.want) {

@@ -11,18 +11,18 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/tokenizer"
 )
 
-var _ kernel.Device = (*gpu.Session)(nil)
+var _ kernel.Device = (*device.Session)(nil)
 
-func session(t testing.TB) *gpu.Session {
-	s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{FLOPS: 1e12, Bandwidth: 1e12})
+func session(t testing.TB) *device.Session {
+	s := device.New(cpu.New(0), 0).Session(0, kernel.Reference{FLOPS: 1e12, Bandwidth: 1e12})
 	t.Cleanup(func() { s.Close() })
 	return s
 }
@@ -179,7 +179,7 @@ func FuzzFiles(f *testing.F) {
 	f.Add(randomGGUF(f, "qwen3", nil), "a prompt")
 	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 'a'}, "\xff€")
 	f.Fuzz(func(t *testing.T, b []byte, prompt string) {
-		s := gpu.New(cpu.New(1<<20), 0).Session(0, kernel.Reference{})
+		s := device.New(cpu.New(1<<20), 0).Session(0, kernel.Reference{})
 		defer s.Close()
 		if m, err := llm.Load(s, bytes.NewReader(b), int64(len(b)), 3); err == nil {
 			m.Next([]int32{1}, llm.SamplingParams{})

@@ -5,20 +5,20 @@ import (
 	"fmt"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 )
 
 // A Device is a CPU device that serves the same input under every path.
 type Device struct {
-	*gpu.Session
+	*device.Session
 	Input []byte
 }
 
 // NewDevice opens a device that is closed when the test ends.
 func NewDevice(t testing.TB, input []byte) Device {
-	s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{})
+	s := device.New(cpu.New(0), 0).Session(0, kernel.Reference{})
 	t.Cleanup(func() { s.Close() })
 	return Device{s, input}
 }

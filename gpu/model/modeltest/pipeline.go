@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 )
@@ -37,7 +37,7 @@ func (f Files) Open(name string) (onnx.File, error) {
 
 // A FilesDevice is a CPU device whose inputs are the files of a repository.
 type FilesDevice struct {
-	*gpu.Session
+	*device.Session
 	files Files
 }
 

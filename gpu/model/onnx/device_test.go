@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	gpu "idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/onnxtest"

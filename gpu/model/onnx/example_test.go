@@ -6,8 +6,8 @@ import (
 	"io"
 	"log"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	gpu "idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/onnxtest"

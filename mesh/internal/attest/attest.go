@@ -8,7 +8,7 @@ package attest
 import (
 	"time"
 
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/market"

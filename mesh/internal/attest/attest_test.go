@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/internal/attest"

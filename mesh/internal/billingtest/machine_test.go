@@ -9,7 +9,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/node"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 type role string

@@ -13,7 +13,7 @@ import (
 
 	"idlemesh/ledger/frame"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -72,13 +72,13 @@ type faultyStream struct {
 }
 
 // intercept returns a node.Network.Intercept for a machine.
-func (w *world) intercept(m *machine) func(string, mesh.Handler) mesh.Handler {
-	return func(protocol string, next mesh.Handler) mesh.Handler {
-		if protocol == mesh.Raft || protocol == mesh.Lane {
+func (w *world) intercept(m *machine) func(string, transport.Handler) transport.Handler {
+	return func(protocol string, next transport.Handler) transport.Handler {
+		if protocol == transport.Raft || protocol == transport.Lane {
 			return next
 		}
 		return func(ctx context.Context, from record.NodeID, inner io.ReadWriteCloser) {
-			s := &faultyStream{ReadWriteCloser: inner, isBlob: protocol == mesh.Blob}
+			s := &faultyStream{ReadWriteCloser: inner, isBlob: protocol == transport.Blob}
 			s.faultOf = func(verb string, isReply bool) fault { return w.onMessage(m, from, verb, isReply) }
 			next(ctx, from, s)
 			if s.muted.Load() {

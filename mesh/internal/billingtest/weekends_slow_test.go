@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 // Each Sunday, a drawn task ends so late that its provider cannot deliver before the window closes. On Monday the

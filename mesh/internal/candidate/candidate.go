@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"idlemesh/mesh/address"
+	"idlemesh/mesh/transport/address"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/pool"
 )
 
 func TestEachLimitCanBeReachedButNotExceeded(t *testing.T) {

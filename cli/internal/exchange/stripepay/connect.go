@@ -14,7 +14,7 @@ import (
 
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/wire"
 )
 
@@ -88,7 +88,7 @@ func (p *Provider) connect(ctx context.Context, account record.NodeID, c exchang
 	if err := os.MkdirAll(p.cfg.Dir, 0o700); err != nil {
 		return "", err
 	}
-	return id, durable.WriteFile(filepath.Join(p.cfg.Dir, account.String()), []byte(id+"\n"))
+	return id, atomicfile.WriteFile(filepath.Join(p.cfg.Dir, account.String()), []byte(id+"\n"))
 }
 
 // createV1 uses Accounts v1, which needs to know nothing about the member, but which Stripe refuses to new platforms.

@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/kernel"
 )
 
 func newDevice(t *testing.T) kernel.Device {
-	s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{})
+	s := device.New(cpu.New(0), 0).Session(0, kernel.Reference{})
 	t.Cleanup(func() { s.Close() })
 	return s
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/cpu"
+	gpu "idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/internal/runner/contract"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"

@@ -10,7 +10,7 @@ import (
 	"os"
 	"testing"
 
-	"idlemesh/gpu"
+	"idlemesh/gpu/device"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/train/finetune"
@@ -41,7 +41,7 @@ func TestExactAdapterOfSmolLM(t *testing.T) {
 	}
 	file, err := os.ReadFile(*smolLM)
 	check(err)
-	device, err := gpu.Open(*deviceName, 0)
+	device, err := device.Open(*deviceName, 0)
 	check(err)
 	defer device.Close()
 	session := device.Session(0, kernel.Reference{})

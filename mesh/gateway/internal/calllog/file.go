@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/gateway/internal/env"
 )
 
@@ -96,7 +96,7 @@ func (f *file) replace(c change) error {
 		return err
 	}
 	f.size, f.changes = int64(len(b)), 1
-	return errors.Join(durable.SyncDir(filepath.Dir(f.path)), durable.SyncDir(f.env.Dir))
+	return errors.Join(atomicfile.SyncDir(filepath.Dir(f.path)), atomicfile.SyncDir(f.env.Dir))
 }
 
 // remove deletes the file, and stores no further change.

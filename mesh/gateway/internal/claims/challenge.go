@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/gateway/internal/env"

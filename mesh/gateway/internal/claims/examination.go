@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"idlemesh/gpu/challenge"
+	"idlemesh/gpu/device/challenge"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/attest"
 	"idlemesh/mesh/market"

@@ -15,12 +15,12 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // Config configures an Env. The fields are those of gateway.Config, and all but Dir are required.
@@ -96,7 +96,7 @@ func WriteFile(path string, b []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return durable.WriteFile(path, b)
+	return atomicfile.WriteFile(path, b)
 }
 
 // Seal encodes v and encrypts it for the given keys.

@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/envtest"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 func TestInvalidAdvertsAreRefused(t *testing.T) {

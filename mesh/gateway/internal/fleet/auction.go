@@ -11,7 +11,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 	"idlemesh/mesh/wire"
 )
 

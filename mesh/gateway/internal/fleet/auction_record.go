@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
 	"idlemesh/mesh/market"
+	"idlemesh/mesh/market/auction"
 	"idlemesh/mesh/wire"
 )
 

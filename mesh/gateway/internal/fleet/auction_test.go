@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
 	"idlemesh/mesh/gateway/internal/envtest"
 	"idlemesh/mesh/market"
+	"idlemesh/mesh/market/auction"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 func TestCheapestBidWinsAtTheSecondPriceAndIsRecorded(t *testing.T) {

@@ -12,8 +12,6 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
-	"idlemesh/mesh/auction"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/gateway/internal/claims"
 	"idlemesh/mesh/gateway/internal/env"
@@ -24,6 +22,8 @@ import (
 	"idlemesh/mesh/gateway/internal/uptime"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/market"
+	"idlemesh/mesh/market/auction"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -120,7 +120,7 @@ func New(e *env.Env, c Config) *Service {
 
 // UseEndpoint lets the endpoint summon providers, and the service tell apart providers that share a key. It must be
 // called before requests are served.
-func (f *Service) UseEndpoint(e *mesh.Endpoint) {
+func (f *Service) UseEndpoint(e *transport.Endpoint) {
 	f.routes.endpoint = e
 	e.SetSummoner(f.routes.summon)
 }

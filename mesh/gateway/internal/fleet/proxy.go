@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -28,7 +28,7 @@ type routeBook interface {
 type router struct {
 	env      *env.Env
 	book     routeBook
-	endpoint *mesh.Endpoint // set by Service.UseEndpoint
+	endpoint *transport.Endpoint // set by Service.UseEndpoint
 }
 
 // otherUplinks returns a provider's uplinks, except this gateway.
@@ -68,10 +68,10 @@ func (r *router) requestRelease(ctx context.Context, id record.NodeID, q wire.Re
 	return err
 }
 
-// summon has a provider connect to this gateway. It is a mesh.Summoner.
+// summon has a provider connect to this gateway. It is a transport.Summoner.
 func (r *router) summon(ctx context.Context, id record.NodeID, proto string) error {
 	// A provider makes a Blob connection only when it has data to move, so a standby may lack one.
-	if proto == mesh.Blob && r.endpoint != nil && r.endpoint.RemoteAddr(id) != nil {
+	if proto == transport.Blob && r.endpoint != nil && r.endpoint.RemoteAddr(id) != nil {
 		rep, err := wire.Call(ctx, r.env.Open, id, wire.Proxied, wire.ProxyRequest{Peer: r.env.ID, DialBack: proto})
 		if err == nil && rep.Refusal != nil {
 			return rep.Refusal

@@ -9,8 +9,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 // maxModules limits the number of module identities that a gateway remembers.

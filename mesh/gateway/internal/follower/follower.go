@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/author"
 )
 
 // An Entry is a ledger entry together with its position and author.

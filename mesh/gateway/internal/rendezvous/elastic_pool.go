@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/gateway/internal/relaylog"
-	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/pool"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/gateway/internal/envtest"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -35,7 +35,7 @@ func newFixture(t *testing.T) *fixture {
 		t: t, mesh: envtest.New(t, envtest.Config{}), tenant: wire.Caller{ID: record.NodeID{'t'}}, job: record.Ref{'j'},
 	}
 	f.Service = New(f.mesh.Env, f, f, f)
-	f.RegisterPaths(new(wire.Mux), new(mesh.Endpoint))
+	f.RegisterPaths(new(wire.Mux), new(transport.Endpoint))
 	for i := range byte(2) {
 		p := f.mesh.AddPeer()
 		f.nodes = append(f.nodes, p)

@@ -7,8 +7,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/pool"
 )
 
 // A Pool connects the tasks of one pool job. Its hub runs on the provider of rank 0 if possible, and otherwise in this

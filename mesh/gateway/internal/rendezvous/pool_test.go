@@ -12,8 +12,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/envtest"
-	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/pool"
 )
 
 // These are the first bytes of the messages of package pool.

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/candidate"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -58,7 +58,7 @@ func (r *Service) relay(
 			_, running, _ = r.providerOf(ctx, q.Job, q.Lease)
 		}
 	})
-	return mesh.Splice(ctx, tenant, provider, func(size int) bool { return usage.bandwidth.AllowN(time.Now(), size) })
+	return transport.Splice(ctx, tenant, provider, func(size int) bool { return usage.bandwidth.AllowN(time.Now(), size) })
 }
 
 // addRelays changes the number of a tenant's open relays, unless the result would exceed a limit.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -56,7 +56,7 @@ type Service struct {
 	jobs         Jobs
 	providers    Providers
 	reservations Reservations
-	endpoint     *mesh.Endpoint // set before the first RPC
+	endpoint     *transport.Endpoint // set before the first RPC
 
 	pingLimits *lru.Cache[record.NodeID, *rate.Limiter] // by tenant
 	funded     *lru.Cache[record.NodeID, record.Millis] // time until which a tenant counts as having credits
@@ -78,7 +78,7 @@ func New(e *env.Env, jobs Jobs, providers Providers, reservations Reservations) 
 }
 
 // RegisterPaths registers the RPCs of direct and relayed paths. The endpoint must be the one that serves m.
-func (r *Service) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
+func (r *Service) RegisterPaths(m *wire.Mux, e *transport.Endpoint) {
 	r.endpoint = e
 	wire.Handle(m, wire.Routes, r.routes)
 	wire.Handle(m, wire.Forward, r.forwardCall)
@@ -91,7 +91,7 @@ func (r *Service) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 }
 
 // RegisterPings registers the RPC that lets tenants ping providers. The endpoint must be the one that serves m.
-func (r *Service) RegisterPings(m *wire.Mux, e *mesh.Endpoint) {
+func (r *Service) RegisterPings(m *wire.Mux, e *transport.Endpoint) {
 	r.endpoint = e
 	wire.Handle(m, wire.IntroducePing, r.introducePing)
 }

@@ -12,8 +12,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/blob/hub"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/internal/hub"
 	"idlemesh/mesh/internal/recode"
 	"idlemesh/mesh/wire"
 )

@@ -10,10 +10,10 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/blob/hub"
+	"idlemesh/mesh/blob/hub/hubtest"
 	"idlemesh/mesh/gateway/internal/envtest"
 	"idlemesh/mesh/identity"
-	"idlemesh/mesh/internal/hub"
-	"idlemesh/mesh/internal/hub/hubtest"
 	"idlemesh/mesh/wire"
 )
 

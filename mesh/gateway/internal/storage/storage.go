@@ -19,10 +19,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob/hub"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/work"
-	"idlemesh/mesh/internal/hub"
 	"idlemesh/mesh/wire"
 )
 

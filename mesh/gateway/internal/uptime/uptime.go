@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/wire/author"
 )
 
 const (

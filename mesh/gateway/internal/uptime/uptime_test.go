@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/author"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire/author"
 )
 
 // A fixture is the fleet and the ledger of a tracker.

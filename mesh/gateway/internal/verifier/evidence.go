@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/internal/check"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox/trace"
 )

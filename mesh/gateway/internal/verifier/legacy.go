@@ -8,7 +8,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/receipt"
 	"idlemesh/mesh/internal/check"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 )
 
 // This file and legacy_intervals.go hold the rules for leases that were settled below record.LevelDelivery. Their pay

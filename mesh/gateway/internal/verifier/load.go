@@ -12,7 +12,7 @@ import (
 	"idlemesh/mesh/gateway/internal/relaylog"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/delivery"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 )
 
 // load reads the task's inputs and the provider's claim. It decides a case that needs no recomputation.

@@ -10,7 +10,7 @@ import (
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/receipt"
 	"idlemesh/mesh/internal/check"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 	"idlemesh/mesh/wire"
 )
 

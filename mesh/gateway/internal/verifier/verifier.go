@@ -44,7 +44,7 @@ import (
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/internal/check"
-	"idlemesh/mesh/verify"
+	"idlemesh/mesh/market/verify"
 	"idlemesh/mesh/wire"
 )
 

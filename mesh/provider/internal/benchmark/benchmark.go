@@ -18,7 +18,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
 )
@@ -54,11 +54,11 @@ func Measure(
 func Store(path string, b record.Signed[record.Bench]) error {
 	raw, _ := read(path) // A missing or unreadable benchmark is simply replaced.
 	if old, err := record.Open[record.Bench](raw); err == nil && old.Value.Hardware != b.Value.Hardware {
-		if err := durable.WriteFile(Displaced(path, old.Value.Hardware), raw); err != nil {
+		if err := atomicfile.WriteFile(Displaced(path, old.Value.Hardware), raw); err != nil {
 			return err
 		}
 	}
-	return durable.WriteFile(path, b.Raw())
+	return atomicfile.WriteFile(path, b.Raw())
 }
 
 // Displaced returns the file that keeps a benchmark of the given hardware once another has replaced it at path.

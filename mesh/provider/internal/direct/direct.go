@@ -17,10 +17,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/candidate"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -85,7 +85,7 @@ func hasEnded(l Lease) bool {
 
 // Config configures the handlers. All fields are required.
 type Config struct {
-	Endpoint *mesh.Endpoint // must be the one that serves the handlers
+	Endpoint *transport.Endpoint // must be the one that serves the handlers
 	Open     wire.Opener
 	Blobs    *blob.Store
 }
@@ -219,5 +219,5 @@ func (t *pathTable) acceptRelay(
 		case <-ctx.Done():
 		}
 	})
-	return t.cfg.Endpoint.AcceptRelay(ctx, mesh.Relay{Stream: s, Via: c.ID, Why: fmt.Sprintf("%.*s", maxWhy, q.Why)})
+	return t.cfg.Endpoint.AcceptRelay(ctx, transport.Relay{Stream: s, Via: c.ID, Why: fmt.Sprintf("%.*s", maxWhy, q.Why)})
 }

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/pool"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/wire/pool"
 )
 
 const (
@@ -30,7 +30,7 @@ type rankLink struct {
 	gateway record.NodeID
 	route   wire.Route
 	call    wire.InvokeRequest // the latest call
-	link    *mesh.Link         // nil while messages go through the gateway
+	link    *transport.Link    // nil while messages go through the gateway
 	broke   time.Time
 }
 
@@ -161,7 +161,7 @@ func (l *rankLink) roundTrip(ctx context.Context, local bool) (wire.InvokeReply,
 // dial connects to the rank's provider, and fails if the round trip exceeds maxRTT.
 func (l *rankLink) dial(ctx context.Context, maxRTT time.Duration) (err error) {
 	l.link, err = l.t.cfg.Endpoint.DialDirect(ctx, l.route.Node,
-		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
+		func(ctx context.Context, token transport.PunchToken, own []string) ([]string, error) {
 			rep, err := wire.Call(ctx, l.t.cfg.Open, l.gateway, wire.IntroduceRank,
 				wire.IntroduceRequest{Job: l.call.Job, Lease: l.route.Lease, Token: token, Addrs: own})
 			return rep.Addrs, err

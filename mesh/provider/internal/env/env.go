@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/provider/internal/owed"
 	"idlemesh/mesh/provider/internal/proven"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -50,7 +50,7 @@ type Env struct {
 	Ledger  *proven.Reader
 	Owed    *owed.Table
 	// Endpoint reaches other providers. If it is nil, all inputs come from the gateway.
-	Endpoint *mesh.Endpoint
+	Endpoint *transport.Endpoint
 }
 
 // New returns an environment, with the list of undelivered leases that c.Dir holds.

@@ -16,7 +16,7 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 	"idlemesh/mesh/wire"
 )
 
@@ -113,7 +113,7 @@ func (t *Table) update(job record.Signed[record.Job], change func(*list)) error 
 	}
 	b, err := record.Encode(l)
 	if err == nil {
-		err = durable.WriteFile(t.path(job.Ref()), b)
+		err = atomicfile.WriteFile(t.path(job.Ref()), b)
 	}
 	if err != nil {
 		return fmt.Errorf("record the blobs to erase: %w", err)

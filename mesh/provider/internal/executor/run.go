@@ -12,10 +12,10 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/internal/taskspec"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/provider/internal/lease"
 	"idlemesh/mesh/provider/internal/telemetry"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/trace"
 )

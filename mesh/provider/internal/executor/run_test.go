@@ -7,11 +7,11 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/taskspec"
-	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider/internal/env"
 	"idlemesh/mesh/provider/internal/envtest"
 	"idlemesh/mesh/provider/internal/erasure"
 	"idlemesh/mesh/provider/internal/journal"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/provider/internal/env"
 	"idlemesh/mesh/provider/internal/lease"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -31,7 +31,7 @@ type peerSet struct {
 	searched  chan struct{} // closed when the first round has ended
 
 	mu    sync.Mutex
-	links []*mesh.Link
+	links []*transport.Link
 	peers []blob.Peer
 }
 
@@ -132,7 +132,7 @@ func (s *peerSet) dialHolders(ctx context.Context, dialled map[record.NodeID]boo
 
 func (s *peerSet) dial(ctx context.Context, gateway, holder record.NodeID) {
 	link, err := s.env.Endpoint.DialDirect(ctx, holder,
-		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
+		func(ctx context.Context, token transport.PunchToken, own []string) ([]string, error) {
 			rep, err := wire.Call(ctx, s.env.Open, gateway, wire.IntroduceHolder, wire.IntroduceHolderRequest{
 				Holder: holder,
 				Caller: wire.IntroduceRequest{Job: s.l.Job.Ref(), Lease: s.l.Signed.Ref(), Token: token, Addrs: own},

@@ -10,7 +10,7 @@ import (
 	"runtime"
 	"time"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
 )
 

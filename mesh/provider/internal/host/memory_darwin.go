@@ -3,7 +3,7 @@ package host
 import (
 	"golang.org/x/sys/unix"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 // Memory returns the machine's RAM. It does not count swap, which macOS sizes on demand.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 // Memory returns the RAM that this process can use within its cgroups, and the machine's bytes of RAM and swap.

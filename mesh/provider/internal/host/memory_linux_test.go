@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 func TestHostMemoryRespectsCgroups(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/windows"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 var (

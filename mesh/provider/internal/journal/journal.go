@@ -16,7 +16,7 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // An Entry holds the state of a lease that must survive a provider restart. With this state, the provider can
@@ -83,7 +83,7 @@ func Open(dir string) (*Journal, map[record.Ref]Entry, error) {
 	}
 	f, err := os.OpenFile(j.newer(), os.O_RDWR|os.O_CREATE, 0o600)
 	if err == nil {
-		err = errors.Join(f.Truncate(j.size), durable.SyncDir(dir))
+		err = errors.Join(f.Truncate(j.size), atomicfile.SyncDir(dir))
 	}
 	j.f = f
 	return j, entries, err
@@ -206,7 +206,7 @@ func (j *Journal) rotateLocked() error {
 		return err
 	}
 	j.f, j.size = f, 0
-	return durable.SyncDir(j.dir)
+	return atomicfile.SyncDir(j.dir)
 }
 
 // Close closes the journal's file.

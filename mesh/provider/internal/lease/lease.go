@@ -24,9 +24,9 @@ import (
 
 	"idlemesh/gpu/profile"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/provider/internal/messages"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 	"idlemesh/sandbox"
 )
 

@@ -17,7 +17,7 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/durable"
+	"idlemesh/mesh/atomicfile"
 )
 
 // MaxAge is the longest that a lease is listed. It is the time allowed for a delivery, which counts from the
@@ -178,7 +178,7 @@ func (t *Table) write(l Lease) error {
 	if err = errors.Join(err, os.MkdirAll(t.dir, 0o700)); err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(t.dir, l.Ref.String()), b)
+	return atomicfile.WriteFile(filepath.Join(t.dir, l.Ref.String()), b)
 }
 
 // Drop releases a lease that needs no delivery.

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/market/workload"
 	"idlemesh/mesh/provider/internal/env"
 	"idlemesh/mesh/provider/internal/envtest"
 	"idlemesh/mesh/wire"
-	"idlemesh/mesh/workload"
 )
 
 // A fullHost has no free slot, and records what it was asked.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 // Interval is the time between two readings of a sensor.

@@ -3,7 +3,7 @@ package telemetry
 import (
 	"testing"
 
-	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/policy"
 )
 
 func TestLeaseGetsOnlyTheReadingsOfItsOwnTime(t *testing.T) {

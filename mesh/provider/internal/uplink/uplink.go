@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
+	"idlemesh/mesh/transport"
 	"idlemesh/mesh/wire"
 )
 
@@ -35,7 +35,7 @@ const (
 type Set struct {
 	self     record.NodeID
 	open     wire.Opener
-	endpoint *mesh.Endpoint // nil unless the provider can be dialled back
+	endpoint *transport.Endpoint // nil unless the provider can be dialled back
 
 	// Only Choose uses these fields.
 	surveyed   []record.NodeID // the gateways at the time of the last survey, in the mesh's order
@@ -61,7 +61,7 @@ func New(self record.NodeID, open wire.Opener) *Set {
 
 // UseEndpoint lets the set measure and close connections. It must precede any other call. Without it, every gateway is
 // an uplink.
-func (u *Set) UseEndpoint(e *mesh.Endpoint) { u.endpoint = e }
+func (u *Set) UseEndpoint(e *transport.Endpoint) { u.endpoint = e }
 
 // List returns the uplinks, or nil if the provider connects to all gateways. Those that work come first, because the
 // first one forwards the provider's adverts.
@@ -184,7 +184,7 @@ func (u *Set) MarkUsed(gateways ...record.NodeID) {
 
 // DialBack opens a connection to a gateway that has asked for one through an uplink.
 func (u *Set) DialBack(ctx context.Context, gateway record.NodeID, proto string) error {
-	if proto != mesh.Control && proto != mesh.Blob {
+	if proto != transport.Control && proto != transport.Blob {
 		return wire.Refuse(wire.Invalid, "dial back: unsupported protocol")
 	}
 	u.MarkUsed(gateway)

@@ -1,0 +1,222 @@
+package cmd
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"sync"
+
+	"lukechampine.com/blake3"
+
+	"idlemesh/cli/internal/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
+)
+
+// indexName is the file in an output directory that lists the latest job's results there.
+const indexName = ".outputs.json"
+
+type outputIndex struct {
+	Job   string            `json:"job"`
+	Files map[string]string `json:"files"` // the BLAKE3 hash of each file as it was saved, by its path
+}
+
+// An outputDir receives one job's files, and destroys nothing else. An earlier job's results, and whatever is in the
+// way, move to a new subdirectory. No name can leave the directory through `..` or a symlink. Its method write is safe
+// for concurrent use.
+type outputDir struct {
+	root *os.Root
+
+	mu    sync.Mutex
+	index outputIndex
+	taken map[string]bool // the first elements of the paths that the job will write
+	aside string          // the subdirectory; empty until something has moved
+	moved int
+}
+
+// makeDir creates the output directory. `meshctl submit` calls it before submitting, so that a bad path fails before
+// the job is paid for.
+func makeDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return term.PlainError(err)
+	}
+	return nil
+}
+
+// openOutputDir prepares a directory for a job whose paths start with the elements in taken.
+func openOutputDir(dir, job string, taken map[string]bool) (*outputDir, error) {
+	if err := makeDir(dir); err != nil {
+		return nil, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, term.PlainError(err)
+	}
+	d := &outputDir{root: root, taken: taken, index: outputIndex{job, map[string]string{}}}
+	var earlier outputIndex
+	if text, err := root.ReadFile(indexName); err == nil {
+		_ = json.Unmarshal(text, &earlier) // A damaged index lists nothing, so only files in the way move.
+	}
+	if earlier.Job == job {
+		maps.Copy(d.index.Files, earlier.Files)
+		return d, nil
+	}
+	for _, name := range append(slices.Sorted(maps.Keys(earlier.Files)), indexName) {
+		if err := d.moveResult(name); err != nil {
+			return nil, errors.Join(term.PlainError(err), root.Close())
+		}
+	}
+	return d, nil
+}
+
+// moveResult moves a file of an earlier job if it is still there, and removes the directories that this leaves empty.
+func (d *outputDir) moveResult(name string) error {
+	if info, err := d.root.Lstat(name); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	if name == indexName && d.moved == 0 {
+		return nil
+	}
+	if err := d.moveAside(name); err != nil {
+		return err
+	}
+	for dir := path.Dir(name); dir != "." && d.isDirectory(dir); dir = path.Dir(dir) {
+		_ = d.root.Remove(dir) // This fails if the directory has other files.
+	}
+	return nil
+}
+
+func (d *outputDir) isDirectory(name string) bool {
+	info, err := d.root.Lstat(name)
+	return err == nil && info.IsDir()
+}
+
+func (d *outputDir) moveAside(name string) error {
+	for n := 1; d.aside == ""; n++ {
+		candidate := fmt.Sprint("earlier-", n)
+		if d.taken[candidate] {
+			continue
+		}
+		if err := d.root.Mkdir(candidate, 0o777); err == nil {
+			d.aside = candidate
+		} else if !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	to := path.Join(d.aside, name)
+	if err := d.root.MkdirAll(path.Dir(to), 0o777); err != nil {
+		return err
+	}
+	if info, err := d.root.Lstat(to); err == nil { // A directory of earlier results has kept other files too.
+		return d.merge(name, info)
+	}
+	if name != indexName {
+		d.moved++
+	}
+	return d.root.Rename(name, to)
+}
+
+// merge moves a directory's entries into the directory of its name that the subdirectory has already.
+func (d *outputDir) merge(dir string, there fs.FileInfo) error {
+	if !there.IsDir() || !d.isDirectory(dir) {
+		return fs.ErrExist
+	}
+	entries, err := fs.ReadDir(d.root.FS(), dir)
+	for _, e := range entries {
+		err = cmp.Or(err, d.moveAside(path.Join(dir, e.Name())))
+	}
+	return cmp.Or(err, d.root.Remove(dir))
+}
+
+// write saves one of the job's files. It replaces only a file with the same bytes, or an unchanged one of this job.
+func (d *outputDir) write(name string, mode fs.FileMode, fill func(io.Writer) error) error {
+	hash := blake3.New(len(record.Ref{}), nil)
+	part, err := d.writeTemporary(mode, func(w io.Writer) error { return fill(io.MultiWriter(w, hash)) })
+	if err != nil {
+		return err
+	}
+	defer d.root.Remove(part)
+	sum, present := record.Ref(hash.Sum(nil)).String(), d.hashOf(name)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.makeParents(path.Dir(name)); err != nil {
+		return err
+	}
+	isReplaceable := present != "" && (present == sum || present == d.index.Files[name])
+	if _, err := d.root.Lstat(name); err == nil && !isReplaceable {
+		if err := d.moveAside(name); err != nil {
+			return err
+		}
+	}
+	if err := d.root.Rename(part, name); err != nil {
+		return err
+	}
+	d.index.Files[name] = sum
+	return nil
+}
+
+// writeTemporary fills a new file. Its name is random, because one derived from an output's could be taken or too long.
+func (d *outputDir) writeTemporary(mode fs.FileMode, fill func(io.Writer) error) (name string, err error) {
+	name = "." + rand.Text() + ".part"
+	f, err := d.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return "", err
+	}
+	if err = errors.Join(fill(f), f.Close()); err != nil {
+		d.root.Remove(name)
+	}
+	return name, err
+}
+
+// hashOf returns the hash of a regular file, or "" if there is none that can be read.
+func (d *outputDir) hashOf(name string) string {
+	if info, err := d.root.Lstat(name); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	f, err := d.root.Open(name)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	sum, _, err := blob.SumReader(f)
+	if err != nil {
+		return ""
+	}
+	return sum.String()
+}
+
+// makeParents creates a directory and those above it. A file or a link that has one of their names moves aside.
+func (d *outputDir) makeParents(dir string) error {
+	if dir == "." {
+		return nil
+	}
+	if err := d.makeParents(path.Dir(dir)); err != nil || d.isDirectory(dir) {
+		return err
+	}
+	if _, err := d.root.Lstat(dir); err == nil {
+		if err := d.moveAside(dir); err != nil {
+			return err
+		}
+	}
+	return d.root.Mkdir(dir, 0o777)
+}
+
+// close writes the index, and releases the directory.
+func (d *outputDir) close() error {
+	defer d.root.Close()
+	part, err := d.writeTemporary(0o666, func(w io.Writer) error { return json.NewEncoder(w).Encode(d.index) })
+	if err == nil {
+		defer d.root.Remove(part)
+		err = d.root.Rename(part, indexName)
+	}
+	return err
+}

@@ -1,0 +1,49 @@
+package jobspec
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"idlemesh/cli/internal/term"
+	"idlemesh/cli/internal/toolchain/gokernel"
+	"idlemesh/gpu/device/custom"
+)
+
+// mapImport is how a module's import section spells the host function that runs a kernel.
+const mapImport = "\x0bmesh_gpu_v1\x03map"
+
+// embedKernels adds the functions that are marked as kernels to a compiled module. A module that cannot run a kernel
+// costs only the search for mapImport. The args are the flags and files with which go build has compiled the module.
+func (b *goBuild) embedKernels(ctx context.Context, module []byte, args ...string) ([]byte, error) {
+	if !bytes.Contains(module, []byte(mapImport)) {
+		return module, nil
+	}
+	list := b.command(ctx, gokernel.ListArguments(), args...)
+	list.Stderr = b.terminal.Err
+	listing, err := list.Output()
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), fmt.Errorf("submit: go list in %s: %w", b.dir, err))
+	}
+	var overlay struct{ Replace map[string]string }
+	if b.overlay != "" {
+		text, err := os.ReadFile(b.overlay)
+		if err == nil {
+			err = json.Unmarshal(text, &overlay)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("submit: build: %w", err)
+		}
+	}
+	kernels, err := gokernel.Translate(listing, overlay.Replace, module)
+	if err != nil {
+		return nil, term.Usage("", "submit: %v", err)
+	}
+	for _, k := range kernels {
+		module = custom.Embed(module, k.Code)
+	}
+	return module, nil
+}

@@ -1,0 +1,36 @@
+package catalogue_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"idlemesh/cli/internal/serving/catalogue"
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
+)
+
+func TestMXFP4IsExpandedOnlyForAnEarlierKernelTable(t *testing.T) {
+	var file bytes.Buffer
+	if err := modeltest.Small("llama", gguf.MXFP4).Write(&file); err != nil {
+		t.Fatal(err)
+	}
+	source := filepath.Join(t.TempDir(), "model.gguf")
+	if err := os.WriteFile(source, file.Bytes(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, silent := catalogue.Catalogue{Home: t.TempDir()}, func(string, int64, int64) {}
+	for version, want := range map[kernel.Version]string{6: "Q5_0", 7: "MXFP4"} {
+		path, err := c.ConvertFor(t.Context(), source, "", func() kernel.Version { return version }, silent)
+		if err != nil {
+			t.Fatal(err)
+		}
+		e, err := catalogue.Describe(t.Context(), path, llm.BatchLimits{Texts: 1, Context: 16, Cache: 16}, silent)
+		if err != nil || e.Quantisation != want || (path == source) != (version == 7) {
+			t.Errorf("version %d: %s has the type %s, want %s: %v", version, path, e.Quantisation, want, err)
+		}
+	}
+}

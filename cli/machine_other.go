@@ -1,6 +1,0 @@
-//go:build !linux
-
-package cli
-
-// udpBuffers reports that the buffer limits are not checked on this platform.
-func udpBuffers() finding { return ok("not checked on this system") }

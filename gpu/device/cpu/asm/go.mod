@@ -1,0 +1,16 @@
+module idlemesh/gpu/device/cpu/asm
+
+go 1.27.0
+
+require (
+	golang.org/x/mod v0.44.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/tools v0.54.0 // indirect
+)
+
+require (
+	github.com/mmcloughlin/avo v0.6.0
+	idlemesh v0.0.0
+)
+
+replace idlemesh => ../../../..

@@ -1,0 +1,104 @@
+package cuda
+
+import (
+	"errors"
+	"fmt"
+	"time"
+	"unsafe"
+
+	"idlemesh/gpu/device/internal/custom/emit"
+	"idlemesh/gpu/device/internal/custom/ir"
+	"idlemesh/gpu/device/internal/custom/offload"
+	"idlemesh/gpu/kernel"
+)
+
+// ownGroupSize is the number of items in a thread block. A block of this size fits even if each thread takes the most
+// registers.
+const ownGroupSize = 128
+
+// An ownKernel is a module's kernel. It loads itself again after the backend has dropped an idle context.
+type ownKernel struct {
+	backend *Backend
+	program *ir.Program
+
+	context   uint64 // the value of Backend.contexts when the fields below were set; zero before that
+	module    loadedModule
+	constants buffer
+}
+
+func (b *Backend) compileOwn(p *ir.Program) (offload.Compiled, error) {
+	return &ownKernel{backend: b, program: p}, nil
+}
+
+func (k *ownKernel) isLoadedLocked() bool {
+	return k.backend.hasContext && k.context == k.backend.contexts
+}
+
+// loadLocked has the driver compile the kernel in the current CUDA context, and uploads its constants.
+func (k *ownKernel) loadLocked() (err error) {
+	b := k.backend
+	if k.module, err = b.loadLocked(emit.EntryPoint, emit.PTX(k.program)); errors.Is(err, ErrMemory) {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", offload.ErrCompiler, err)
+	}
+	k.context, k.constants = b.contexts, buffer{}
+	if size := uint64(len(k.program.Constants)); size > 0 {
+		if k.constants, err = b.allocLocked((size + page - 1) / page * page); err == nil {
+			err = b.check("write", b.gpu.copyIn(k.constants.addr, k.program.Constants))
+		} else {
+			k.constants = buffer{}
+		}
+	}
+	if err != nil {
+		k.releaseLocked()
+	}
+	return err
+}
+
+// Launch implements offload.Compiled.
+func (k *ownKernel) Launch(c *kernel.Command, uniforms []uint64) (time.Duration, error) {
+	wait, err := k.enqueue(c, uniforms)
+	if err != nil {
+		return 0, err
+	}
+	return wait()
+}
+
+// enqueue launches the kernel for a command, and returns a function that waits for it.
+func (k *ownKernel) enqueue(c *kernel.Command, uniforms []uint64) (offload.Wait, error) {
+	b := k.backend
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.hasContext {
+		return nil, b.check("launch", invalidContext)
+	}
+	if !k.isLoadedLocked() {
+		if err := k.loadLocked(); err != nil {
+			return nil, err
+		}
+	}
+	operands, constants, parameters := b.addressesLocked(c), k.constants.addr, emit.ParametersOf(c, uniforms)
+	parameters.Offsets = [4]uint64{}
+	arguments := []unsafe.Pointer{
+		unsafe.Pointer(&operands[0]), unsafe.Pointer(&operands[1]), unsafe.Pointer(&operands[2]),
+		unsafe.Pointer(&operands[3]), unsafe.Pointer(&constants), unsafe.Pointer(&parameters),
+	}
+	groups := (uint64(c.M) + ownGroupSize - 1) / ownGroupSize
+	return b.timedLocked(func() result { return b.gpu.enqueue(k.module.function, groups, ownGroupSize, arguments) })
+}
+
+// Release implements offload.Compiled.
+func (k *ownKernel) Release() {
+	k.backend.mu.Lock()
+	defer k.backend.mu.Unlock()
+	k.releaseLocked()
+}
+
+func (k *ownKernel) releaseLocked() {
+	if k.isLoadedLocked() {
+		k.backend.releaseLocked(&k.constants)
+		k.backend.gpu.unload(k.module)
+	}
+	k.context = 0
+}

@@ -1,0 +1,86 @@
+// Package custom checks, embeds and runs a module's own kernels, whose format docs/reference/kernel-format.md defines.
+//
+// The package treats every kernel as hostile, and its work on one is bounded. Its functions are safe for concurrent
+// use.
+//
+// # Terms
+//
+//   - An own kernel is a small Wasm module that a device runs once for each item, like a GPU thread.
+//   - A Map is one request to run a kernel for some items. It becomes one or more commands.
+//   - An item writes its results to its row, and may accumulate integers into cells, which all items share.
+//   - Fuel counts an item's instructions. Every item of a command is billed for the command's limit of fuel.
+package custom
+
+import (
+	"errors"
+	"fmt"
+
+	"idlemesh/gpu/device/internal/custom/ir"
+	"idlemesh/gpu/device/internal/custom/wasm"
+	"idlemesh/gpu/kernel"
+)
+
+// These are the addresses at which an item sees its windows.
+const (
+	StackAddress  = wasm.StackAddress
+	RowAddress    = wasm.RowAddress
+	InputsAddress = wasm.InputsAddress
+)
+
+// MaxStack is the largest size of an item's stack in bytes.
+const MaxStack = wasm.MaxStack
+
+// ImportModule is the module from which a kernel imports the accumulators' functions add, min and max.
+const ImportModule = wasm.ImportModule
+
+// A Type is the type of an argument.
+type Type = kernel.ArgumentType
+
+// These are the types of arguments.
+const (
+	I32   = kernel.I32Argument
+	I64   = kernel.I64Argument
+	F32   = kernel.F32Argument
+	F64   = kernel.F64Argument
+	Input = kernel.InputArgument
+)
+
+// Info describes a kernel that has passed Check.
+type Info struct {
+	Name string
+	// Arguments holds the types of the parameters after the item and its row.
+	Arguments []Type
+}
+
+// Check returns an error unless code is a kernel. The error names the source line if the kernel has lines.
+func Check(code []byte) (Info, error) {
+	k, err := Open(code)
+	if err != nil {
+		return Info{}, err
+	}
+	return k.Info, nil
+}
+
+// A Kernel is a module that has passed Check.
+type Kernel struct {
+	Info
+	code  []byte
+	sites []ir.Site
+}
+
+// Open checks that code is a kernel, and returns it in a form that suits many runs. The error names the source line if
+// the kernel has lines. The caller must not modify code afterwards.
+func Open(code []byte) (*Kernel, error) {
+	program, err := wasm.Compile(code)
+	if refusal, ok := errors.AsType[*wasm.Error](err); ok {
+		return nil, fmt.Errorf("%s%w", heading(code, lineOf(code, refusal.Offsets)), err)
+	}
+	k := &Kernel{Name: program.Name, code: code, sites: program.Sites}
+	for _, t := range program.Arguments {
+		k.Arguments = append(k.Arguments, Type(t))
+	}
+	return k, nil
+}
+
+// Name returns the name of a kernel without checking it. It is empty if code has none.
+func Name(code []byte) string { return wasm.Name(code) }

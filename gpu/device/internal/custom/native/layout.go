@@ -1,0 +1,128 @@
+package native
+
+import (
+	"encoding/binary"
+
+	"idlemesh/gpu/device/internal/custom/ir"
+)
+
+// A register is the number of a general or a vector register of the CPU.
+type register uint8
+
+// A layout says where a program's values are: in a register, or in a slot of 8 bytes in the frame.
+type layout struct {
+	program   *ir.Program
+	registers map[ir.Reg]register
+	isVector  []bool // whether each variable belongs in a vector register
+
+	frame     []byte         // its initial contents
+	stack     int            // the offset of the item's stack in the frame
+	spills    map[ir.Reg]int // offsets in the frame
+	constants map[uint64]int // offsets in the frame, by the constants' bits
+}
+
+// floatsOf reports for each register whether it is a float.
+func floatsOf(p *ir.Program) (isFloat []bool) {
+	for _, r := range p.Registers {
+		isFloat = append(isFloat, r.Type.IsFloat())
+	}
+	return isFloat
+}
+
+func newLayout(p *ir.Program, general, vector []register, isVector []bool) layout {
+	l := layout{program: p, isVector: isVector, spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
+	l.registers = allocate(p, general, vector, isVector)
+	l.stack = 8 * (firstUniformWord + ir.FirstArgument + len(p.Arguments))
+	l.frame = make([]byte, l.stack+int(p.StackSize))
+	return l
+}
+
+func (l *layout) newSlot(bits uint64) int {
+	l.frame = binary.LittleEndian.AppendUint64(l.frame, bits)
+	return len(l.frame) - 8
+}
+
+func (l *layout) constantSlot(bits uint64) int {
+	if l.constants[bits] == 0 {
+		l.constants[bits] = l.newSlot(bits)
+	}
+	return l.constants[bits]
+}
+
+// slot returns the offset of a constant, or of a variable that has no register.
+func (l *layout) slot(r ir.Reg) int {
+	if c := l.program.Registers[r]; c.IsConst {
+		return l.constantSlot(c.Bits)
+	}
+	if l.spills[r] == 0 {
+		l.spills[r] = l.newSlot(0)
+	}
+	return l.spills[r]
+}
+
+func (l *layout) isWide(r ir.Reg) bool { return l.program.TypeOf(r).Bits() == 64 }
+
+func (l *layout) isFloat(r ir.Reg) bool { return l.program.TypeOf(r).IsFloat() }
+
+func (l *layout) sharesRegister(a, b ir.Reg) bool {
+	first, hasFirst := l.registers[a]
+	second, hasSecond := l.registers[b]
+	return hasFirst && hasSecond && first == second && l.isVector[a] == l.isVector[b]
+}
+
+// fallsThrough reports whether no machine code lies between instruction i and a label.
+func (l *layout) fallsThrough(i int, label uint32) bool {
+	const lookAhead = 32
+	for _, in := range l.program.Code[i:min(i+lookAhead, len(l.program.Code))] {
+		switch {
+		case in.Op == ir.Label && in.Imm == label:
+			return true
+		case in.Op == ir.Label, in.Op == ir.EndLoop, in.Op == ir.Move && l.sharesRegister(in.Dst, in.A):
+		default:
+			return false
+		}
+	}
+	return false
+}
+
+// wordOf returns the word of the frame that holds the address of a window other than the stack.
+func wordOf(w ir.Window) int {
+	return [...]int{ir.Constants: constantsWord, ir.Row: rowWord, ir.Inputs: inputsWord}[w]
+}
+
+// A buffer holds machine code whose jumps are not resolved yet.
+type buffer struct {
+	code   []byte
+	labels []int // their positions
+	jumps  []jump
+	stops  []stop
+}
+
+// A jump is an instruction whose last four bytes lack the distance to a label.
+type jump struct{ end, label int }
+
+// A stop is code outside the main path that reports a fault.
+type stop struct {
+	label int
+	fault uint32
+}
+
+func (b *buffer) newLabel() int {
+	b.labels = append(b.labels, 0)
+	return len(b.labels) - 1
+}
+
+func (b *buffer) place(label int) { b.labels[label] = len(b.code) }
+
+// stopLabel returns the label of a new stop.
+func (b *buffer) stopLabel(fault uint32) int {
+	b.stops = append(b.stops, stop{b.newLabel(), fault})
+	return len(b.labels) - 1
+}
+
+func bit(set bool) byte {
+	if set {
+		return 1
+	}
+	return 0
+}

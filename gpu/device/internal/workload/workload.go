@@ -1,0 +1,88 @@
+// Package workload has command lists at the widths of Llama 3 8B, and their estimated times on some NVIDIA GPUs. A
+// device report times the same lists, so it shows how good the estimates are. It is safe for concurrent use.
+package workload
+
+import (
+	_ "embed"
+	"encoding/json"
+	"strings"
+
+	"idlemesh/gpu/kernel"
+)
+
+// A Workload is a list of commands. It can exceed the limits of a tenant's list, so it must go straight to a backend.
+type Workload struct {
+	Name string
+	// Sizes has the bytes of the buffers, which the commands number from 1.
+	Sizes []uint64
+	// Setup fills the buffers with normal, finite numbers. They stay so however often Commands run.
+	Setup, Commands []kernel.Command
+}
+
+// FLOP returns the metered arithmetic of the commands.
+func (w *Workload) FLOP() (flop uint64) {
+	var checker kernel.Checker
+	for i := range w.Commands {
+		flop += checker.Cost(&w.Commands[i]).FLOP
+	}
+	return flop
+}
+
+// Bytes returns the device memory that w needs.
+func (w *Workload) Bytes() (bytes uint64) {
+	for _, size := range w.Sizes {
+		bytes += size
+	}
+	return bytes
+}
+
+// TestEstimates in gpu/device/cuda writes this file.
+//
+//go:embed estimates.json
+var estimates []byte
+
+// Estimates returns the estimated microseconds of each workload, by card and then by name.
+func Estimates() (all map[string]map[string]int) {
+	if err := json.Unmarshal(estimates, &all); err != nil {
+		panic(err) // The file is embedded and generated.
+	}
+	return all
+}
+
+// EstimatedSeconds returns the time of w on the GPU that a driver calls model, or zero if that has no estimate.
+func (w *Workload) EstimatedSeconds(model string) float64 {
+	for card, micros := range Estimates() {
+		if strings.HasSuffix(model, " "+card) {
+			return float64(micros[w.Name]) / 1e6
+		}
+	}
+	return 0
+}
+
+// buffer adds a buffer of the given size. The command set, whose sizes and destination are filled in here, initialises
+// it.
+func (w *Workload) buffer(bytes uint64, set kernel.Command) kernel.Operand {
+	w.Sizes = append(w.Sizes, bytes)
+	set.Dst = kernel.Operand{Buffer: kernel.Buffer(len(w.Sizes))}
+	set.M, set.N = 1, uint32(bytes/4)
+	w.Setup = append(w.Setup, set)
+	return set.Dst
+}
+
+func (w *Workload) filled(bytes uint64, word uint32) kernel.Operand {
+	return w.buffer(bytes, kernel.Command{Op: kernel.Fill, Params: [10]uint32{kernel.FillBits: word}})
+}
+
+func (w *Workload) random(floats uint32) kernel.Operand {
+	params := [10]uint32{kernel.RNGSeed: uint32(len(w.Sizes)), kernel.RandomDistribution: kernel.Normal}
+	return w.buffer(4*uint64(floats), kernel.Command{Op: kernel.Random, Params: params})
+}
+
+func (w *Workload) weights(rows, columns uint32) kernel.Operand {
+	const smallScales = 0x04530471
+	o := w.filled(uint64(rows)*uint64(kernel.Q4K.Format().Size(int(columns))), smallScales)
+	o.Type = kernel.Q4K
+	return o
+}
+
+func (w *Workload) add(c kernel.Command) { w.Commands = append(w.Commands, c) }

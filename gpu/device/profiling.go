@@ -1,0 +1,78 @@
+package device
+
+import (
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/profile"
+)
+
+// kernelTotals holds the sums over a profiled session's commands with one kernel.
+type kernelTotals struct {
+	calls, picos uint64
+	cost         kernel.Cost
+	busy         atomic.Uint64 // nanoseconds; any session's goroutine may retire a batch and add to it
+}
+
+// StartProfile makes the session time each kernel. Its results and its metered work stay the same. It can be slower,
+// because the backend no longer fuses different kernels.
+func (s *Session) StartProfile() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.totals = map[kernel.Op]*kernelTotals{}
+}
+
+// Profile waits for the submitted commands, and returns the sums since StartProfile. It also works after Close.
+func (s *Session) Profile() (kernels []profile.Kernel) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_ = s.d.await(&s.share, allEvents) // The error has gone to the OnFault callback.
+	for _, op := range slices.Sorted(maps.Keys(s.totals)) {
+		t := s.totals[op]
+		kernels = append(kernels, profile.Kernel{
+			Name: kernel.Find(op).Name, Calls: t.calls, Busy: time.Duration(t.busy.Load()),
+			Work: t.picos / 1000, FLOP: t.cost.FLOP, Bytes: t.cost.Bytes,
+		})
+	}
+	return kernels
+}
+
+// profileChunkLocked shortens the chunk cmds[from:to] to its leading commands with one kernel, and counts them. It
+// returns their end, their cost, and the counter of their device time.
+func (s *Session) profileChunkLocked(cmds []kernel.Command, from, to int) (int, kernel.Cost, *atomic.Uint64) {
+	op := cmds[from].Op
+	end := from + 1
+	for end < to && cmds[end].Op == op {
+		end++
+	}
+	t := s.totals[op]
+	if t == nil {
+		t = &kernelTotals{}
+		s.totals[op] = t
+	}
+	cost, picos, _ := s.check.List(cmds[from:end], s.ref) // The list has been validated.
+	t.calls += uint64(end - from)
+	t.picos += picos
+	t.cost = t.cost.Add(cost)
+	return end, cost, &t.busy
+}
+
+// StartProfile makes every device of the group time each kernel. See Session.StartProfile for what that costs.
+func (g *Group) StartProfile() {
+	for _, m := range g.members {
+		m.StartProfile()
+	}
+}
+
+// Profile waits for the submitted commands, and returns each kernel's totals since StartProfile, summed over the
+// devices.
+func (g *Group) Profile() []profile.Kernel {
+	var sum profile.Run
+	for _, m := range g.members {
+		sum.Add(profile.Run{Kernels: m.Profile()})
+	}
+	return sum.Kernels
+}
