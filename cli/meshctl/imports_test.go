@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"go/doc"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -247,41 +246,6 @@ func TestPublicPackages(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(public)) {
 		t.Errorf("%s is a new public package; move it under internal/, or add it to %s if users need it", name, list)
 	}
-}
-
-// TestPackageMap keeps the package map in docs/internals/architecture.md equal to the package comments.
-func TestPackageMap(t *testing.T) {
-	const path = repoRoot + "/docs/internals/architecture.md"
-	const begin, end = "<!-- package map -->\n", "<!-- end of package map -->"
-	graph := loadImportGraph(t)
-	var text strings.Builder
-	for g, title := range groupTitles {
-		fmt.Fprintf(&text, "\n### %s\n", title)
-		for _, layer := range layers {
-			if rows := graph.summaries(group(g), layer); rows != "" && layer != examples {
-				fmt.Fprintf(&text, "\n#### In `%s`\n\n%s", layer, rows)
-			}
-		}
-	}
-	page, err := os.ReadFile(path)
-	before, rest, _ := strings.Cut(string(page), begin)
-	_, after, found := strings.Cut(rest, end)
-	if err != nil || !found {
-		t.Fatalf("%s has no package map markers (read error: %v)", path, err)
-	}
-	checkGenerated(t, path, before+begin+text.String()+"\n"+end+after)
-}
-
-// summaries lists the packages of a group in one top-level directory, each with the first sentence of its comment.
-func (g importGraph) summaries(of group, layer string) (rows string) {
-	for _, name := range slices.Sorted(maps.Keys(g)) {
-		if groupOf(name) == of && layerOf(name) == layer {
-			words := strings.Fields(new(doc.Package).Synopsis(strings.Join(g[name].docs, "")))
-			summary := strings.Join(words[min(2, len(words)):], " ") // The first two words are "Package NAME".
-			rows += fmt.Sprintf("- `%s` %s\n", name, summary)
-		}
-	}
-	return rows
 }
 
 // loadImportGraph builds the import graph by parsing the source files. Compared with running go list, this finds

@@ -69,7 +69,8 @@ var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllF
 // supported lists the packages that docs/sdk.md promises.
 var supported = []string{
 	"./mesh/client", "./mesh/identity", "./mesh/wire", "./mesh/meshtest", "./ledger/record", "./ledger/tree",
-	"./gpu/profile", "./gpu/array/...", "./gpu/kernel/...", "./gpu/model/...", "./sandbox/guest",
+	"./gpu/profile", "./gpu/array/...", "./gpu/kernel/...", "./gpu/model/...", "./sandbox/guest", "./mesh/badge",
+	"./mesh/checkpoint",
 }
 
 // load type-checks the supported packages of the module in dir, and finds their deprecated names.
