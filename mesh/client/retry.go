@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cenkalti/backoff/v7"
+
 	"idlemesh/mesh/wire"
 )
 
@@ -18,18 +20,16 @@ const (
 // error of f, which must be idempotent. It waits as long as an overloaded gateway asks, or returns at once if that is
 // longer than the time that is left.
 func Retry(ctx context.Context, f func() error) error {
-	for deadline := time.Now().Add(retryWindow); ; {
-		err := f()
-		wait, _ := wire.RetryAfter(err)
-		if !wire.Is(err, wire.Unavailable) || time.Now().Add(wait).After(deadline) {
-			return err
+	var last error
+	// The library's own error is dropped, because callers branch on that of f.
+	_, _ = backoff.Retry(ctx, func() (none struct{}, _ error) {
+		if last = f(); !wire.Is(last, wire.Unavailable) {
+			return none, backoff.Permanent(last)
 		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(max(wait, retryInterval)):
-		}
-	}
+		wait, _ := wire.RetryAfter(last)
+		return none, backoff.RetryAfter(max(wait, retryInterval), last)
+	}, backoff.WithMaxElapsedTime(retryWindow))
+	return last
 }
 
 // A submitPause keeps a client from submitting for as long as an overloaded gateway has asked.

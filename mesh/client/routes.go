@@ -101,7 +101,9 @@ func (c *Client) setRoutesLocked(ctx context.Context, job record.Ref, s *service
 // keepLinked gives a route the best available link until ctx is cancelled: a direct one, or else a relay.
 func (c *Client) keepLinked(ctx context.Context, job record.Ref, r *route) {
 	var link *transport.Link
-	for pause := minLinkPause; ctx.Err() == nil; pause = min(2*pause, maxLinkPause) {
+	pauses := delay.Backoff(minLinkPause, maxLinkPause)
+	for ctx.Err() == nil {
+		pause := pauses.NextBackOff()
 		better, err := c.dialDirect(ctx, job, r.Route)
 		if errors.Is(err, transport.ErrNoPath) && link == nil && ctx.Err() == nil {
 			better, err = c.dialRelay(ctx, job, r.Route)
@@ -128,7 +130,7 @@ func (c *Client) keepLinked(ctx context.Context, job record.Ref, r *route) {
 			link = nil
 			c.setLink(ctx, r, nil, "the path to the provider broke")
 			if time.Since(since) > pause { // Only a link that breaks at once keeps the backoff growing.
-				pause = minLinkPause / 2
+				pauses.Reset()
 			} else {
 				delay.Sleep(ctx, pause)
 			}

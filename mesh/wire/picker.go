@@ -183,8 +183,9 @@ func (p *Picker) guard(
 	done := make(chan struct{})
 	timer := time.AfterFunc(probeDelay, func() {
 		defer close(done)
-		for wait := probeDelay; p.probe(ctx, id, cmp.Or(timeout, p.Timeout(id))); wait = min(2*wait, maxProbeInterval) {
-			if !delay.Sleep(ctx, wait) {
+		pauses := delay.Backoff(probeDelay, maxProbeInterval)
+		for p.probe(ctx, id, cmp.Or(timeout, p.Timeout(id))) {
+			if !delay.Sleep(ctx, pauses.NextBackOff()) {
 				return
 			}
 		}

@@ -108,7 +108,9 @@ func isAbsentGPU(name string) bool {
 
 // awaitGPU logs the error and retries with exponential backoff until a GPU works. It returns "" if ctx is cancelled.
 func (s supervisor) awaitGPU(ctx context.Context, want string, why error, meanwhile string) (device string) {
-	for wait := time.Second; why != nil && ctx.Err() == nil; wait = min(2*wait, 5*time.Minute) {
+	pauses := delay.Backoff(time.Second, 5*time.Minute)
+	for why != nil && ctx.Err() == nil {
+		wait := pauses.NextBackOff()
 		s.log.Error("GPU UNAVAILABLE: "+meanwhile, "why", why, "next try in", wait,
 			"try", "meshctl doctor, or --device cpu")
 		if delay.Sleep(ctx, wait) {

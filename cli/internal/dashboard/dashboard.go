@@ -186,9 +186,10 @@ func (d *Dashboard) mount(s *web.Server) {
 
 // stayConnected maintains the shared client, and reconnects when a gateway stops responding.
 func (d *Dashboard) stayConnected(ctx context.Context) {
-	for pause := localnode.PollInterval; ; pause = min(2*pause, tick) {
+	pauses := delay.Backoff(localnode.PollInterval, tick)
+	for {
 		d.conn.Store(&connection{err: d.connect(ctx)})
-		if !delay.Sleep(ctx, pause) {
+		if !delay.Sleep(ctx, pauses.NextBackOff()) {
 			return
 		}
 	}

@@ -92,7 +92,8 @@ func (s *Screen) Moved(name string, done, total int64) {
 	s.At(name, uint64(done), uint64(total), text)
 }
 
-// A rateWindow holds the last few seconds of a transfer's progress samples, oldest first.
+// A rateWindow holds the last few seconds of a transfer's progress samples, oldest first. It stands in for
+// mpb's EwmaETA, which rounds to whole nanoseconds per byte, and so shows 7s for the 10s of 7 GB at 700 MB/s.
 type rateWindow []struct {
 	at   time.Time
 	done int64

@@ -5,8 +5,9 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
+	pretty "github.com/jedib0t/go-pretty/v6/table"
+	"github.com/jedib0t/go-pretty/v6/text"
 	"github.com/urfave/cli/v2"
 )
 
@@ -31,7 +32,7 @@ func Table[T any](out io.Writer, cols []Column[T], rows []T) error {
 }
 
 func table[T any](out io.Writer, cols []Column[T], rows []T, width int) error {
-	cells := make([][]string, 1+len(rows))
+	cells := make([]pretty.Row, 1+len(rows))
 	for _, col := range cols {
 		cells[0] = append(cells[0], strings.ToUpper(col.Head))
 		for i, r := range rows {
@@ -42,28 +43,31 @@ func table[T any](out io.Writer, cols []Column[T], rows []T, width int) error {
 			cells[i+1] = append(cells[i+1], s)
 		}
 	}
-	widths := fitColumns(cells, width)
-	var b strings.Builder
-	for _, row := range cells {
-		for more := true; more; {
-			var line string
-			line, more = nextLine(row, widths)
-			b.WriteString(line + "\n")
-		}
+	w := pretty.NewWriter()
+	w.SetStyle(pretty.Style{Box: pretty.BoxStyle{PaddingRight: strings.Repeat(" ", columnGap)}})
+	var configs []pretty.ColumnConfig
+	for i, fitted := range fitColumns(cells, width) {
+		configs = append(configs, pretty.ColumnConfig{Number: i + 1, WidthMax: fitted, WidthMaxEnforcer: text.WrapSoft})
 	}
-	_, err := io.WriteString(out, b.String())
+	w.SetColumnConfigs(configs)
+	for _, row := range cells {
+		w.AppendRow(row)
+	}
+	w.SuppressTrailingSpaces()
+	_, err := io.WriteString(out, w.Render()+"\n")
 	return err
 }
 
 // fitColumns returns the width of each column. It narrows the widest ones until the table fits, but never splits a
 // word.
-func fitColumns(cells [][]string, width int) []int {
+func fitColumns(cells []pretty.Row, width int) []int {
 	widths, least := make([]int, len(cells[0])), make([]int, len(cells[0]))
 	for _, row := range cells {
-		for i, s := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(s))
+		for i, cell := range row {
+			s := cell.(string)
+			widths[i] = max(widths[i], text.StringWidth(s))
 			for word := range strings.FieldsSeq(s) {
-				least[i] = max(least[i], utf8.RuneCountInString(word), minWrapWidth)
+				least[i] = max(least[i], text.StringWidth(word), minWrapWidth)
 			}
 		}
 	}
@@ -83,19 +87,4 @@ func fitColumns(cells [][]string, width int) []int {
 		}
 		fitted[widest]--
 	}
-}
-
-// nextLine removes as much from each cell of a row as fits its column, and reports whether text is left.
-func nextLine(row []string, widths []int) (_ string, more bool) {
-	var b strings.Builder
-	for i, s := range row {
-		row[i] = ""
-		if runes := []rune(s); len(runes) > widths[i] {
-			if at := strings.LastIndexByte(string(runes[:widths[i]+1]), ' '); at > 0 {
-				s, row[i], more = s[:at], strings.TrimLeft(s[at:], " "), true
-			}
-		}
-		b.WriteString(s + strings.Repeat(" ", max(widths[i]-utf8.RuneCountInString(s), 0)+columnGap))
-	}
-	return strings.TrimRight(b.String(), " "), more
 }

@@ -18,6 +18,10 @@ func TestTableWrapsTextButNotWords(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", &b, want)
 	}
 	b.Reset()
+	if Table(&b, cols, [][2]string{{"日本語", "wide"}}) != nil || b.String() != "ID      TEXT\n日本語  wide\n" {
+		t.Errorf("wide characters are misaligned:\n%s", &b)
+	}
+	b.Reset()
 	word := strings.Repeat("x", 200)
 	if Table(&b, cols, [][2]string{{"a", word}}) != nil || !strings.Contains(b.String(), word) {
 		t.Errorf("a long word was split:\n%s", &b)

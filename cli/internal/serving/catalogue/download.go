@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"idlemesh/mesh/blob/hub"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
@@ -42,19 +43,18 @@ func (e transientError) Unwrap() error { return e.error }
 
 // retry calls attempt until it succeeds or fails for good, with exponential backoff.
 func (h Hub) retry(ctx context.Context, attempt func() error) error {
+	pauses := delay.Backoff(cmp.Or(h.RetryDelay, time.Second), maxWait)
 	for retries := 0; ; retries++ {
 		err := attempt()
 		transient, ok := errors.AsType[transientError](err)
 		if !ok || retries == maxRetries || ctx.Err() != nil {
 			return err
 		}
-		wait := min(max(transient.retryAfter, cmp.Or(h.RetryDelay, time.Second)<<retries), maxWait)
+		wait := min(max(transient.retryAfter, pauses.NextBackOff()), maxWait)
 		if h.Retrying != nil {
 			h.Retrying(err, wait)
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, wait) {
 			return context.Cause(ctx)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 
 var (
 	librarySource = regexp.MustCompile(`\blibrary/(std|core|alloc|panic_abort)/src/`)
-	startFunction = regexp.MustCompile(`^std::(rt::lang_start|.*::__rust_begin_short_backtrace)`)
+	startFunction = regexp.MustCompile(`^std::(rt::lang_start|.*::_+rust_begin_short_backtrace)`)
 	panicFunction = regexp.MustCompile(`^(__rustc::)?(__rust_start_panic|__rust_abort|rust_panic|rust_begin_unwind)\(|` +
 		`^(std|core)::panicking::(panic|begin_panic|rust_panic|assert_failed)|` +
-		`^std::.*::(__rust_end_short_backtrace|abort_internal)\(|^std::process::abort\(|` +
+		`^std::.*::(_+rust_end_short_backtrace|abort_internal)\(|^std::process::abort\(|` +
 		`^core::(option|result)::(unwrap|expect)_failed`)
 )
 

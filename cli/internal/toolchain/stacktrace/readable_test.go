@@ -10,7 +10,7 @@ func FuzzDemangle(f *testing.F) {
 		{"_ZN1a28_$u7b$$u7b$closure$u7d$$u7d$17h054e83a27a5e6a05E.llvm.11", "a::{{closure}}"},
 		{"_ZN26_$LT$a..B$u20$as$u20$C$GT$1f17h054e83a27a5e6a05E", "<a::B as C>::f"},
 		{"_RNvCs1a_7___rustc10rust_panic", "__rustc::rust_panic"},
-		{"_RNCINvNtCs1a_3std2rt10lang_startuE0C4main", "std::rt::lang_start::{{closure}}"},
+		{"_RNCINvNtCs1a_3std2rt10lang_startuE0C4main", "std::rt::lang_start::{closure#0}"},
 		{"_RNvXC1aRNtB2_1BNtB2_1C1f", "<&a::B as a::C>::f"},
 		{"_ZN3cpp4nameEv", ""},
 		{"_ZN99short", ""},
@@ -40,7 +40,7 @@ func TestReadableFoldsOnlyTheRuntime(t *testing.T) {
 	._ZN3std2rt19lang_start_internal17hc6af8987ccc49bd7E()
 	._start()`
 	const want = `… 2 frames of Rust's panic machinery
-std::sys_common::backtrace::__rust_begin_short_backtrace()
+std::sys_common::backtrace::_rust_begin_short_backtrace()
 		/src/main.rs:7
 … 2 frames of Rust's startup code
 _start()`

@@ -115,7 +115,8 @@ func (s *Service) copyLater(job, key record.Ref, until record.Millis, run func(c
 				s.copies.remove(key)
 			}
 		}()
-		for wait := firstCopyDelay; delay.Sleep(ctx, wait) && s.env.Now() <= until; wait = min(2*wait, maxCopyDelay) {
+		pauses := delay.Backoff(firstCopyDelay, maxCopyDelay)
+		for wait := pauses.NextBackOff(); delay.Sleep(ctx, wait) && s.env.Now() <= until; wait = pauses.NextBackOff() {
 			s.copies.slots <- struct{}{}
 			err := s.unlessErased(ctx, job, run)
 			<-s.copies.slots

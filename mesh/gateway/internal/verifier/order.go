@@ -22,7 +22,8 @@ func (v *Service) Order(
 			v.add(&pendingCase{Task: t, kind: kindCheck, recheck: true, order: &order})
 		}
 	}
-	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+	pauses := delay.Backoff(10*time.Millisecond, time.Second)
+	for {
 		p := wire.CheckProgress{Total: uint32(len(tasks))}
 		v.mu.Lock()
 		for _, t := range tasks {
@@ -34,7 +35,7 @@ func (v *Service) Order(
 		if err := report(p); err != nil || p.Done == p.Total {
 			return err
 		}
-		if !delay.Sleep(ctx, wait) {
+		if !delay.Sleep(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
 		}
 	}

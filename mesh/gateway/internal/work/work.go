@@ -84,12 +84,5 @@ func All(ctx context.Context, list ...func(context.Context)) {
 
 // Retry calls f with exponential backoff for as long as it returns a retryable error.
 func Retry(ctx context.Context, retryable func(error) bool, f func() error) error {
-	for wait := 25 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		if err := f(); err == nil || !retryable(err) {
-			return err
-		}
-		if !delay.Sleep(ctx, wait) {
-			return context.Cause(ctx)
-		}
-	}
+	return delay.Retry(ctx, delay.Backoff(25*time.Millisecond, time.Second), retryable, f)
 }
