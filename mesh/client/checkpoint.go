@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -32,8 +31,7 @@ func (c *Client) finish(ctx context.Context, job record.Ref, stop bool) error {
 		return err
 	}
 	_, err = wire.CallAny(ctx, c.picker, c.gateways(), wire.FinishJob, wire.FinishRequest{Cancel: s, Stop: stop})
-	refusal, _ := errors.AsType[*wire.Error](err)
-	supervisorIsAway := refusal != nil && refusal.Text == wire.NotTheJobsGateway
+	supervisorIsAway := wire.Has(err, wire.NotJobsGateway)
 	if !supervisorIsAway {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -119,7 +118,7 @@ func (c *Client) verified(ctx context.Context, check func(record.Signed[record.M
 // NamesRemovedGateway reports whether Send failed because the job names a gateway that has left the mesh. Such a job
 // was not funded, so the caller can safely prepare and send the request again.
 func (c *Client) NamesRemovedGateway(ctx context.Context, s Signed, sendErr error) bool {
-	if !wire.Is(sendErr, wire.Invalid) || !strings.Contains(sendErr.Error(), "is not a gateway of this mesh") {
+	if !wire.Has(sendErr, wire.NotAGateway) {
 		return false
 	}
 	_ = c.RefreshMembers(ctx) // Without the change, the result is false and the caller reports sendErr.

@@ -29,5 +29,5 @@ func RefuseTenant(p record.Params, action string) error {
 		return &Error{Code: Denied, Text: "only a member of the team may " + action,
 			Next: "ask the operator for an invitation, then: meshctl mesh join INVITE"}
 	}
-	return &Error{Code: Funds, Text: "only an account that has credits may " + action, Next: "meshctl account show"}
+	return &Error{Code: Funds, Text: "only an account that has credits may " + action, Next: showAccount}
 }

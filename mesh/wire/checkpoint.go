@@ -12,15 +12,13 @@ type Checkpoint struct {
 	Snapshot record.Snapshot `cbor:"2,keyasint"`
 }
 
-const stoppedText = "the job was stopped before its end"
-
 // Stopped returns the JobInfo.Err of a job that StopJob has ended. A client of an older release shows it as the reason
 // for a cancellation.
 func Stopped() *Error { return Refuse(Internal, stoppedText) }
 
 // Stopped reports whether StopJob has ended the job. Its results are then those of its tasks' checkpoints.
 func (i JobInfo) Stopped() bool {
-	return i.Reason == record.ByTenant && i.Err != nil && i.Err.Text == stoppedText
+	return i.Reason == record.ByTenant && i.Err != nil && Has(i.Err, JobStopped)
 }
 
 // A FinishRequest carries a tenant's signed request to cancel its job after the current steps.

@@ -3,7 +3,6 @@ package wire
 import (
 	"context"
 	"errors"
-	"strings"
 )
 
 // A Code classifies an Error. Only meshctl maps codes to exit statuses.
@@ -61,13 +60,8 @@ func asError(err error) *Error {
 	return &Error{Code: Internal, Text: err.Error()}
 }
 
-// IsDiskFull reports whether err was caused by a lack of disk space, which is a temporary condition. It checks the
-// text, because the code Funds also means insufficient funds.
-func IsDiskFull(err error) bool {
-	return Is(err, Funds) && strings.Contains(err.Error(), "disk is full")
-}
-
-const duplicateKey = "another node with this key is running"
+// IsDiskFull reports whether err was caused by a lack of disk space, which is a temporary condition.
+func IsDiskFull(err error) bool { return Has(err, DiskFull) }
 
 // RefuseDuplicateKey returns the error for a node whose key is in use by the node at the given address.
 func RefuseDuplicateKey(addr string) *Error {
@@ -76,6 +70,4 @@ func RefuseDuplicateKey(addr string) *Error {
 }
 
 // IsDuplicateKey reports whether err comes from RefuseDuplicateKey.
-func IsDuplicateKey(err error) bool {
-	return Is(err, Denied) && strings.Contains(err.Error(), duplicateKey)
-}
+func IsDuplicateKey(err error) bool { return Has(err, DuplicateKey) }

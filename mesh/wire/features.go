@@ -2,8 +2,6 @@ package wire
 
 import (
 	"context"
-	"errors"
-	"strings"
 
 	"idlemesh/ledger/record"
 )
@@ -30,15 +28,9 @@ func Greet(ctx context.Context, o Opener, id record.NodeID) (HelloReply, error) 
 	return Call(ctx, o, id, Hello, HelloRequest{})
 }
 
-// unknownRPC starts the error text for an RPC that a node does not serve. Every release uses this prefix.
-const unknownRPC = "this node does not "
-
 // IsUnknownRPC reports whether a call failed because the node has no handler for the RPC. Either it runs without
 // the role that serves the RPC, or the RPC is newer than its release.
-func IsUnknownRPC(err error) bool {
-	var e *Error
-	return errors.As(err, &e) && e.Code == Invalid && strings.HasPrefix(e.Text, unknownRPC)
-}
+func IsUnknownRPC(err error) bool { return Has(err, UnknownRPC) }
 
 // RefuseOwnKernels returns the error for a job with own kernels in a mesh below record.LevelOwnKernels.
 func RefuseOwnKernels() error {

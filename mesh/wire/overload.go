@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// retryPrefix starts the Next field of an overload. The time is not a field of Error, because older peers reject
-// unknown fields. They show the text, and retry as after any Unavailable error.
+// retryPrefix starts the Next field of an overload. The time travels as text for the reason that Condition gives.
 const retryPrefix = "retry after "
 
 // Overloaded returns an Unavailable error that asks the caller to wait before it tries again.

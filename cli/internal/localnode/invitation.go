@@ -181,7 +181,7 @@ func WithCreditHint(ctx context.Context, cl *client.Client, err error) error {
 		next = fmt.Sprintf("meshctl account transfer %s %v --earned", cl.ID().Short(), b.Earned)
 	}
 	if debt, _ := cl.Debt(ctx, cl.ID()); b.Free > 0 && debt == 0 {
-		if refusal, _ := errors.AsType[*wire.Error](err); refusal.Next != "meshctl account show" {
+		if !wire.Has(err, wire.ShortOfCredits) {
 			return err // The cause is a quota, and the error names its own next step.
 		}
 		next = "a lower --max-total, which is only held until the job ends, or: " + next

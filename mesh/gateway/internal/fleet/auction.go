@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -116,8 +115,8 @@ func (f *Service) Solicit(
 			} else if wire.Is(err, wire.Denied) {
 				f.withBook(func(b *market.Book) { b.DeclineWith(ref, id, refusalOf(err)) })
 			}
-			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Unavailable {
-				if why, isRefusal := strings.CutPrefix(e.Text, "bid: "); isRefusal {
+			if wire.Is(err, wire.Unavailable) {
+				if why, isRefusal := wire.WhyNoBid(err); isRefusal {
 					r.Refusal = fmt.Sprintf("node %s does not bid: %.200s", id.Short(), why)
 				}
 			}
@@ -138,7 +137,8 @@ func (f *Service) Solicit(
 // refusalOf returns what the tenant is told about a node's refusal. The node is not trusted to advise a tenant, so it
 // can only choose among the known hints.
 func refusalOf(err error) market.Refusal {
-	r := market.Refusal{Why: fmt.Sprintf("%.200s", strings.TrimPrefix(err.Error(), "bid: "))}
+	why, _ := wire.WhyNoBid(err)
+	r := market.Refusal{Why: fmt.Sprintf("%.200s", why)}
 	known := []string{wire.HintTaskMemory, wire.HintLimits, wire.HintTenants}
 	if e, ok := errors.AsType[*wire.Error](err); ok && slices.Contains(known, e.Next) {
 		r.Advice = e.Next

@@ -3,7 +3,6 @@ package fleet
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
@@ -80,11 +79,11 @@ func (f *Service) RecordLoss(lease record.Signed[record.Lease], err error) {
 	switch {
 	case err == nil:
 		why = "it had to make room, or its window closed"
-	case strings.Contains(err.Error(), wire.LostToOwner):
+	case wire.Has(err, wire.OwnerReclaimed):
 		why = "its owner took the device back"
-	case strings.Contains(err.Error(), wire.LostToFault):
+	case wire.Has(err, wire.DeviceFailed):
 		why = "its device failed"
-	case strings.Contains(err.Error(), wire.LostToShutdown):
+	case wire.Has(err, wire.ShuttingDown):
 		why = "it was shut down"
 	case wire.Is(err, wire.Unavailable):
 		why = "it no longer answered"
