@@ -157,6 +157,7 @@ var movedPackages = map[string]string{
 	"mesh/address":  "mesh/transport/address",
 	"mesh/auction":  "mesh/market/auction",
 	"mesh/author":   "mesh/wire/author",
+	"mesh/policy":   "mesh/provider/policy",
 	"mesh/workload": "mesh/market/workload",
 }
 
