@@ -19,6 +19,17 @@ func (l *Ledger) AccountOf(key record.NodeID) (of record.NodeID, err error) {
 	return of, l.guard.checkRead(err)
 }
 
+// Level returns the mesh's feature level after the entries that this ledger has.
+func (l *Ledger) Level() (record.Level, error) {
+	release, err := l.acquire()
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	level, err := account.LevelOf(l.view())
+	return level, l.guard.checkRead(err)
+}
+
 // Facts returns the encodings of some facts. A fact that does not exist is nil.
 func (l *Ledger) Facts(names []account.Name) ([][]byte, error) {
 	release, err := l.acquire()

@@ -3,11 +3,23 @@
 package main
 
 import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"reflect"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"idlemesh/cli/internal/localnode"
+	"idlemesh/ledger"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/node"
+	"idlemesh/mesh/wire"
 )
 
 // Slow: The resumed jobs sleep between their steps.
@@ -33,4 +45,100 @@ func TestStoredHomeContinuesItsJobsAndItsService(t *testing.T) {
 	s.Check(err)
 	defer running.Stop()
 	s.checkAnswers(party)
+}
+
+// verifiedRows replays a ledger that no node has open, and returns its entries.
+func (s storedSample) verifiedRows(dir string, m record.Signed[record.Mesh], key identity.Key) (rows []ledger.Row) {
+	l, err := ledger.Open(dir, m, key, ledger.Config{})
+	s.Check(err)
+	defer l.Close()
+	_, err = l.Verify(s.Context(), nil)
+	s.Check(err)
+	for row, err := range l.Query(s.Context(), ledger.Query{}) {
+		s.Check(err)
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// runUntilJobsEnd runs a keeper and a gateway in a node's directory, until the ledger has closed all its jobs.
+func (s storedSample) runUntilJobsEnd(dir string, m record.Signed[record.Mesh], key identity.Key) {
+	const sinceCreation = 5 * time.Minute // Nothing in a sample had expired by then.
+	offset := time.Until(m.Value.Created.Time().Add(sinceCreation))
+	n, err := node.Open(key, m, node.Config{
+		Dir: dir, Keeper: true, Gateway: true, Log: slog.New(slog.NewTextHandler(s.Output(), nil)),
+		Now: func() time.Time { return time.Now().Add(offset) },
+	})
+	s.Check(err)
+	ctx, stop := context.WithCancel(s.Context())
+	done := make(chan error, 1)
+	go func() { done <- n.Run(ctx) }()
+	defer func() {
+		stop()
+		s.Check(<-done)
+	}()
+	reader, err := identity.New()
+	s.Check(err)
+	c, err := client.Dial(ctx, reader, m, client.Config{Addrs: map[record.NodeID]string{n.ID(): n.Addr().String()}})
+	s.Check(err)
+	defer c.Close()
+	s.Until("the end of the open jobs", func() bool {
+		open := 0
+		for e, err := range c.Entries(ctx, wire.QueryRequest{}) {
+			s.Check(err)
+			switch e := e.Value; {
+			case e.Job != nil:
+				open++
+			case e.Close != nil, e.Settle != nil && e.Settle.Last:
+				open--
+			}
+		}
+		return open == 0
+	})
+}
+
+// A backup has no job data, so the gateway ends the running and the waiting job, and pays nothing for them.
+//
+// Slow: The gateway waits half a minute for that data.
+func TestKeeperRaisesARestoredLedgerAndEndsItsOpenWork(t *testing.T) {
+	t.Parallel()
+	var all sync.WaitGroup // The cases only wait, so -parallel should not limit them.
+	defer all.Wait()
+	for level := record.Level(1); level <= record.OldestLevel; level++ {
+		name := fmt.Sprint("level-", level)
+		all.Go(func() { t.Run(name, func(t *testing.T) { testRestoredLedger(unpackSample(t, name), level) }) })
+	}
+}
+
+func testRestoredLedger(s storedSample, level record.Level) {
+	m, err := localnode.ReadMesh(s.Path("mesh.cbor"))
+	s.Check(err)
+	key, err := identity.Open(s.Path("node.key"))
+	s.Check(err)
+	backup, want := "after", []record.Level(nil)
+	if level.IsRetired() {
+		backup, want = "before", []record.Level{record.OldestLevel}
+	}
+	dir := s.Path("node", "ledger")
+	s.Check(os.CopyFS(dir, os.DirFS(s.Path(backup))))
+	stored := s.verifiedRows(dir, m, key)
+	s.runUntilJobsEnd(s.Path("node"), m, key)
+	rows := s.verifiedRows(dir, m, key)
+	if len(rows) <= len(stored) || !reflect.DeepEqual(rows[:len(stored)], stored) {
+		s.Fatalf("the ledger of %d entries does not extend the %d stored ones", len(rows), len(stored))
+	}
+	var raised []record.Level
+	for i, row := range rows[len(stored):] {
+		e, err := record.OpenEntry(row.Entry)
+		s.Check(err)
+		if e.Value.Upgrade != nil {
+			raised = append(raised, e.Value.Upgrade.Level)
+		}
+		if e.Value.Settle != nil || i == 0 && level.IsRetired() && e.Value.Upgrade == nil {
+			s.Errorf("new entry %d is of the type %v", i, e.Value.Kind)
+		}
+	}
+	if !slices.Equal(raised, want) {
+		s.Errorf("the keeper has raised the mesh to the levels %v, want %v", raised, want)
+	}
 }

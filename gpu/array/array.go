@@ -8,7 +8,6 @@ import (
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/machine"
-	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/guest"
 )
 
@@ -28,7 +27,6 @@ type Array struct {
 
 // graph returns the one computation graph that all arrays share, because a task has one current device.
 var graph = sync.OnceValue(func() *lazy.Graph {
-	kernel.RequireVersion6()
 	return lazy.New(guest.Device{}, machine.Target{GPU: guest.GPUBackend() != ""})
 })
 

@@ -81,15 +81,10 @@ func (x Expr) Div(y Expr) Expr { return x.Combine(Over, y) }
 // Select returns no where x is zero, and yes elsewhere.
 func (x Expr) Select(yes, no Expr) Expr { return x + yes + no + Expr([]byte{OpSelect}) }
 
-// Params returns the Params of a command that runs x. Check refuses them if x is longer than MaxProgram. A module
-// that calls it gets version 6 of the kernel table, which has the Expression kernel.
-func (x Expr) Params() [10]uint32 {
-	RequireVersion6()
-	return x.Encode()
-}
+// Params returns the Params of a command that runs x. Check refuses them if x is longer than MaxProgram.
+func (x Expr) Params() [10]uint32 { return x.Encode() }
 
-// Encode returns the Params of a command that runs x. Unlike the method Params, it does not raise the module's version,
-// so it suits libraries that also work with BaseVersion.
+// Encode is the same as Params.
 func (x Expr) Encode() (p [10]uint32) {
 	if len(x) > MaxProgram {
 		x = invalidExpr

@@ -8,7 +8,7 @@ type Version uint8
 
 // The zero Version stands for BaseVersion.
 const (
-	BaseVersion   Version = 5 // the version of a job that asks for no other
+	BaseVersion   Version = 5 // the oldest version, which stored jobs, snapshots and bills still name
 	LatestVersion Version = 8
 	// CustomVersion is the first version with Custom. Providers may decline it, so only modules that need it ask for it.
 	CustomVersion Version = 8
@@ -17,51 +17,26 @@ const (
 // mapImport is the module and the name of the host function that runs an own kernel, as an import encodes them.
 const mapImport = "\x0bmesh_gpu_v1\x03map\x00"
 
-// VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion. A
-// module whose binary contains this name thereby declares that it can use newer kernels.
+// VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion.
 const VersionVariable = "MESH_KERNELS"
 
 // RequestsVariable names the environment variable that is set if the task may make device requests. A job gets them
 // only if its module contains this name.
 const RequestsVariable = "MESH_DEVICE_REQUESTS"
 
-// versionSuffix follows VersionVariable in a marker that asks for one version, and precedes that version's digit. A
-// client that does not know such markers still finds the variable's name, and chooses its newest version.
-const versionSuffix = ":needs="
+// RequireVersion6 does nothing, because every new job has that version.
+func RequireVersion6() {}
 
-// RequireVersion6 makes a module ask for at least version 6. It does nothing at run time, but links a marker into every
-// module in which the call is reachable. The builders of package op call it for the kernels that need it.
-func RequireVersion6() { link(VersionVariable + versionSuffix + "6") }
+// RequireVersion7 does nothing, because every new job has that version.
+func RequireVersion7() {}
 
-// RequireVersion7 makes a module ask for at least version 7, by linking a marker as RequireVersion6 does.
-func RequireVersion7() { link(VersionVariable + versionSuffix + "7") }
-
-// link keeps its argument in the binary, because the compiler cannot see that it is unused.
-//
-//go:noinline
-func link(string) {}
-
-// RequestedVersion returns the version that a module's binary asks for: the highest among its markers, or BaseVersion
-// if it has none. VersionVariable outside a marker asks for the last version before CustomVersion, and an import of the
-// host function map asks for CustomVersion.
+// RequestedVersion returns the version that a new job of a module gets. That is CustomVersion if the module imports the
+// host function map, and otherwise the last version before it, which has all built-in kernels.
 func RequestedVersion(module []byte) Version {
 	if bytes.Contains(module, []byte(mapImport)) {
 		return CustomVersion
 	}
-	version := BaseVersion
-	for {
-		_, rest, found := bytes.Cut(module, []byte(VersionVariable))
-		if !found {
-			return min(version, LatestVersion)
-		}
-		rest, isMarker := bytes.CutPrefix(rest, []byte(versionSuffix))
-		if isMarker && len(rest) > 0 {
-			version = max(version, Version(rest[0]-'0'))
-		} else {
-			version = max(version, CustomVersion-1)
-		}
-		module = rest
-	}
+	return CustomVersion - 1
 }
 
 // Has reports whether op is a kernel of version v.

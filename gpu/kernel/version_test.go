@@ -6,7 +6,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Nodes in the field have exactly the kernels of the base version, so a new kernel must not claim to be one of them.
+// Stored jobs have exactly the kernels of the base version, so a new kernel must not claim to be one of them.
 func TestBaseVersionIsFrozen(t *testing.T) {
 	base := 0
 	for _, s := range kernel.Specs {
@@ -25,14 +25,9 @@ func TestBaseVersionIsFrozen(t *testing.T) {
 
 func TestRequestedVersion(t *testing.T) {
 	for module, want := range map[string]kernel.Version{
-		"":                            kernel.BaseVersion,
-		"aMESH_KERNELS6":              7,
-		"MESH_KERNELS:needs=":         7,
-		"MESH_KERNELS:needs=9":        kernel.LatestVersion,
-		"MESH_KERNELS:needs=64 bytes": 6, // Go's linker joins strings without a separator.
-		"MESH_KERNELS:needs=7MESH_KERNELS:needs=6": 7,
-		"MESH_KERNELS\x0bmesh_gpu_v1\x03map\x00":   8, // Only an import of map asks for own kernels.
-		"MESH_KERNELS:needs=6MESH_KERNELS":         7,
+		"":                           7,
+		"MESH_KERNELS:needs=6":       7, // The SDKs of an earlier release link such markers.
+		"\x0bmesh_gpu_v1\x03map\x00": kernel.CustomVersion,
 	} {
 		if got := kernel.RequestedVersion([]byte(module)); got != want {
 			t.Errorf("%q asks for version %d, want %d", module, got, want)

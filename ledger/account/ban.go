@@ -124,7 +124,7 @@ func checkNotPassedOn(t entryContext, e record.Entry) error {
 	if err != nil || giver == (record.NodeID{}) {
 		return err
 	}
-	if level, err := levelOf(t); err != nil || level < record.LevelDelivery {
+	if level, err := LevelOf(t); err != nil || level < record.LevelDelivery {
 		return err
 	}
 	b, err := banOf(t, giver, t.now)

@@ -23,7 +23,7 @@ func purchaseKey(external string) [32]byte { return sha256.Sum256([]byte(externa
 
 // recordPurchase stores a deposit that its buyer's payment provider may reverse.
 func (f *Effects) recordPurchase(s State, buyer record.NodeID, d record.Deposit) error {
-	level, err := levelOf(s)
+	level, err := LevelOf(s)
 	if d.Purchased && level >= record.LevelDelivery {
 		f.setFact(FactPurchase, purchaseKey(d.External), purchase{buyer, d.Amount})
 	}
@@ -33,7 +33,7 @@ func (f *Effects) recordPurchase(s State, buyer record.NodeID, d record.Deposit)
 // justifyChargeback deducts a chargeback from the purchase that it names. Without one, it needs a quorum of keepers.
 func (f *Effects) justifyChargeback(t entryContext, from record.NodeID, e record.Entry) error {
 	hasPurchase, hasApprovals := e.Chargeback.Purchase != "", len(e.Approvals) > 0
-	switch level, err := levelOf(t); {
+	switch level, err := LevelOf(t); {
 	case err != nil:
 		return err
 	case level < record.LevelDelivery && (hasPurchase || hasApprovals):

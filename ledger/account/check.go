@@ -73,7 +73,7 @@ func applyCheck(t entryContext, c record.Check) (Effects, error) {
 			return Effects{}, err
 		}
 	}
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	switch {
 	case err != nil:
 	case level >= record.LevelCommerce:
@@ -202,7 +202,7 @@ func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job)
 	if hired {
 		f.Parties = append(f.Parties, Party{ID: c.Checker})
 	}
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	// Closing a job refunds its escrow, but a cancellation must not leave a hired checker unpaid.
 	owesFromBalance := c.Order != nil || all && hired && level >= record.LevelDelivery
 	switch {

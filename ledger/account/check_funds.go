@@ -36,7 +36,7 @@ func checkShare(p record.Params, fee record.Amount) record.Amount {
 // accrueCheckFunds credits a provider with the fee on a lease that was not drawn. The fee of a drawn lease is credited
 // with its check, because a refund may need it.
 func (f *Effects) accrueCheckFunds(t entryContext, l Lease, fee record.Amount) error {
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if err != nil || level < record.LevelCommerce || fee == 0 {
 		return err
 	}

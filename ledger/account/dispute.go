@@ -94,7 +94,7 @@ func challenge(t entryContext, c record.Challenge) (Effects, error) {
 // checkNotFinal rejects, from LevelDelivery on, a challenge to a payout that a check has accepted or is about to
 // decide. A gateway need not wait for that check, because it challenges only what its audit has shown to be false.
 func checkNotFinal(t entryContext, ref record.Ref, l Lease, job Job) error {
-	level, errLevel := levelOf(t)
+	level, errLevel := LevelOf(t)
 	draw, errDraw := drawOf(t, ref)
 	switch err := cmp.Or(errLevel, errDraw); {
 	case err != nil || level < record.LevelDelivery:
@@ -181,7 +181,7 @@ func (d *Dispute) assess(t entryContext, ref record.Ref, l Lease) (err error) {
 // From LevelTeam on, a challenge does not freeze that part, so that each of those checks can still release or refund
 // it.
 func payOfOtherDraws(t entryContext, lease record.Ref, of record.NodeID) (record.Amount, error) {
-	level, errLevel := levelOf(t)
+	level, errLevel := LevelOf(t)
 	own, errOwn := drawOf(t, lease)
 	open, errOpen := openDrawsOf(t, of)
 	if err := cmp.Or(errLevel, errOwn, errOpen); err != nil || level < record.LevelTeam {
@@ -217,7 +217,7 @@ func answer(t entryContext, a record.Answer) (Effects, error) {
 		return Effects{}, err
 	}
 	of, errAccount := AccountOf(t, l.account())
-	level, errLevel := levelOf(t)
+	level, errLevel := LevelOf(t)
 	switch err := cmp.Or(errAccount, errLevel); {
 	case err != nil:
 		return Effects{}, err
@@ -252,7 +252,7 @@ func resolve(t entryContext, e record.Entry) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if err != nil {
 		return Effects{}, err
 	}

@@ -101,7 +101,7 @@ func (f *Effects) setDraw(s State, l Lease, d Draw) error {
 func (f *Effects) awaitCheck(t entryContext, earned, held record.Amount) (record.Amount, error) {
 	l := f.LeaseAfter
 	l.DrawnOn = Day(t.now)
-	switch level, err := levelOf(t); {
+	switch level, err := LevelOf(t); {
 	case err != nil:
 		return 0, err
 	case level < record.LevelDelivery:
@@ -179,7 +179,7 @@ func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
 // ends.
 func (f *Effects) releaseUnlessDisputed(t entryContext, l Lease) error {
 	var d Dispute
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if err = cmp.Or(err, t.Fact(Name{FactDispute, f.Lease}, &d)); err != nil {
 		return err
 	}

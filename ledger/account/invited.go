@@ -49,7 +49,7 @@ func (f *Effects) followInvitations(s State, e record.Entry) error {
 		if all, err := invitedIn(s, [32]byte{}); err != nil || all.Unspent == 0 {
 			return err
 		}
-	} else if level, err := levelOf(s); err != nil || level < record.LevelBilling {
+	} else if level, err := LevelOf(s); err != nil || level < record.LevelBilling {
 		return err
 	}
 	paysForWork := e.Settle != nil || e.Cut != nil || e.Check != nil || e.BookingEnd != nil

@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// levelOf returns the mesh's current feature level.
-func levelOf(s State) (record.Level, error) {
+// LevelOf returns the mesh's current feature level.
+func LevelOf(s State) (record.Level, error) {
 	level := s.Mesh().FeatureLevel()
 	err := s.Fact(Name{Kind: FactLevel}, &level)
 	return level, err
@@ -15,7 +15,7 @@ func levelOf(s State) (record.Level, error) {
 
 // requireLevel rejects an entry that uses a feature above the mesh's level.
 func requireLevel(s State, want record.Level, feature string) error {
-	level, err := levelOf(s)
+	level, err := LevelOf(s)
 	if err == nil && level < want {
 		return rejectf(ErrEntry, "%s needs feature level %d, but the mesh is at level %d; run meshctl mesh upgrade",
 			feature, want, level)
@@ -25,7 +25,7 @@ func requireLevel(s State, want record.Level, feature string) error {
 
 // upgrade raises the mesh's feature level.
 func upgrade(t entryContext, u record.Upgrade) (Effects, error) {
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if err != nil {
 		return Effects{}, err
 	}

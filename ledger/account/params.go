@@ -77,7 +77,7 @@ func change(t entryContext, e record.Entry) (Effects, error) {
 	case c.From < t.now+changeNotice:
 		return Effects{}, rejectf(ErrEntry, "a change must take effect at least one day from now")
 	}
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if err = cmp.Or(err, CheckParams(c.Params, level)); err != nil {
 		return Effects{}, err
 	}

@@ -53,6 +53,12 @@ func (p PaymentTerms) Settlement(level record.Level, r record.Receipt, posted re
 	return max(due, posted)
 }
 
+// PaysWithVoucherOfRun reports whether a settlement at the given level may pay with a voucher that names no receipt,
+// because its provider has written it without a gateway.
+func PaysWithVoucherOfRun(level record.Level, s record.Settle) bool {
+	return s.Redeemed() && level >= record.LevelBilling
+}
+
 // An Action tells a provider whether to continue or pause a run.
 type Action uint8
 

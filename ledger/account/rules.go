@@ -293,7 +293,7 @@ func cancel(t entryContext, c record.Signed[record.Cancel]) (Effects, error) {
 		return Effects{}, rejectf(ErrDuplicate, "%s is already cancelled", c.Value.Job.JobID())
 	}
 	job.Cancelled = true
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if level >= record.LevelFailover { // Keepers that run an older release must store the same state.
 		job.CancelledAt = t.now
 	}

@@ -18,7 +18,7 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 	if !job.payable(l) {
 		return Effects{}, rejectf(ErrClosed, "the job was adopted: a lease of epoch %d can only be cut", l.Epoch)
 	}
-	level, err := levelOf(t)
+	level, err := LevelOf(t)
 	if err = cmp.Or(err, checkReceipt(t, job, l, e.Receipt), checkVoucher(t, level, job, l, e)); err != nil {
 		return Effects{}, err
 	}
@@ -114,7 +114,7 @@ func checkVoucher(t entryContext, level record.Level, job Job, l Lease, e record
 	switch {
 	case v.Lease != r.Lease || v.Epoch != l.Epoch || v.N == 0:
 		return rejectf(ErrEntry, "the voucher is for another lease or epoch")
-	case e.Redeemed() && level >= record.LevelBilling:
+	case PaysWithVoucherOfRun(level, e):
 		return checkRedemption(t, job, l, e, due)
 	case v.Receipt != e.Receipt.Ref():
 		return rejectf(ErrEntry, "the voucher names another receipt")

@@ -18,7 +18,7 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 	if err := checkSpender(t, job, signed.By(), "a voucher"); err != nil {
 		return Effects{}, err
 	}
-	switch level, err := levelOf(t); {
+	switch level, err := LevelOf(t); {
 	case err != nil:
 		return Effects{}, err
 	case level >= record.LevelBilling:

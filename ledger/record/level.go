@@ -34,6 +34,16 @@ const LevelEvidence = LevelState
 // LevelOwnKernels is the level from which gateways and keepers can recompute a task that brings its own kernels.
 const LevelOwnKernels = LevelTeam
 
+// OldestLevel is the lowest feature level at which this release runs a mesh. A keeper raises an older mesh to it, so
+// only the ledger's rules know the lower levels, in order to replay a history.
+const OldestLevel = LevelTeam
+
+// IsRetired reports whether a mesh at this level must be raised to OldestLevel before this release can run it.
+func (l Level) IsRetired() bool { return l < OldestLevel }
+
+// HoldsDrawnPay reports whether a lease that is drawn for a check at this level has its pay held for DeliveryPeriod.
+func (l Level) HoldsDrawnPay() bool { return l >= LevelDelivery }
+
 // LatestLevel is the highest feature level that this release supports.
 const LatestLevel = LevelTeam
 

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
@@ -186,21 +185,17 @@ func (j *Judge) entries(
 // The judge method takes every step in a dispute that is possible now.
 func (j *Judge) judge(ctx context.Context, d dispute) error {
 	expired := record.At(j.cfg.Now()) > d.deadline
-	level, err := j.level(ctx)
-	if err != nil {
-		return err
-	}
 	if d.answer == nil {
 		if !expired {
 			return nil
 		}
-		return j.resolve(ctx, d.lease, account.UnansweredVerdict(level), nil)
+		return j.resolve(ctx, d.lease, record.Undecided, nil) // The provider may be away, so silence proves nothing.
 	}
 	j.mu.Lock()
 	mine, known := j.verdicts[d.lease]
 	j.mu.Unlock()
 	if !known {
-		v, err := j.evaluate(ctx, d, level)
+		v, err := j.evaluate(ctx, d)
 		if err == nil {
 			mine, err = j.sign(verdictEntry(d.lease, v), v)
 		}
@@ -225,14 +220,6 @@ func (j *Judge) judge(ctx context.Context, d dispute) error {
 		return j.resolve(ctx, d.lease, record.Undecided, nil)
 	}
 	return nil
-}
-
-// level returns the mesh's feature level.
-func (j *Judge) level(ctx context.Context) (record.Level, error) {
-	level := j.cfg.Mesh.FeatureLevel()
-	q := wire.QueryRequest{Kind: record.TypeUpgrade, Reverse: true, Limit: 1}
-	err := j.entries(ctx, q, func(_ record.Millis, e record.Signed[record.Entry]) { level = e.Value.Upgrade.Level })
-	return level, err
 }
 
 func verdictEntry(lease record.Ref, v record.Verdict) record.Entry {
@@ -306,24 +293,22 @@ var errNotAuditor = errors.New("this keeper is not an auditor of the job")
 
 // The evaluate method replays a challenged task and returns the verdict. An error means that no verdict is possible
 // yet. The challenger's gateway must supply the job's body and module within a day. The provider loses if the
-// manifest that it has signed yields no transcript. Below record.LevelDelivery, it also loses if nobody serves them.
-func (j *Judge) evaluate(ctx context.Context, d dispute, level record.Level) (record.Verdict, error) {
+// manifest that it has signed yields no transcript.
+func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error) {
 	now := record.At(j.cfg.Now())
 	if now < j.retryAt[d.lease] {
 		return 0, errBackoff
 	}
 	late := now > d.deadline-record.Judging+evidenceTimeout
-	x, gateway, err := j.loadCase(ctx, d.lease)
+	x, err := j.loadCase(ctx, d.lease)
 	if err != nil {
 		return 0, err
 	}
 	if !slices.Contains(j.mesh().Judges(x.Terms), j.cfg.Key.PublicKey()) {
 		return 0, errNotAuditor
 	}
-	manifest, gateways := d.answer.Opening, []record.NodeID{gateway}
-	if level >= record.LevelDelivery { // Whoever answers first must not get to choose the evidence.
-		manifest, gateways = x.Receipt.Value.Outputs, append(x.Terms.Gateways(), d.by)
-	}
+	manifest := x.Receipt.Value.Outputs // Whoever answers first must not get to choose the evidence.
+	gateways := append(x.Terms.Gateways(), d.by)
 	if err := j.fetchModule(ctx, x, gateways...); err != nil {
 		if late {
 			j.cfg.Log.Warn("judge: gateway did not serve the job body and module", "lease", d.lease, "err", err)
@@ -332,7 +317,7 @@ func (j *Judge) evaluate(ctx context.Context, d dispute, level record.Level) (re
 		return 0, err
 	}
 	if err := j.fetchTranscript(ctx, x, manifest, append(gateways, d.by)...); err != nil {
-		if late && (level < record.LevelDelivery || !errors.Is(err, errNoCopy)) {
+		if late && !errors.Is(err, errNoCopy) {
 			j.cfg.Log.Warn("judge: provider did not serve the transcript", "lease", d.lease, "err", err)
 			return record.Upheld, nil
 		}
@@ -353,8 +338,8 @@ func (j *Judge) evaluate(ctx context.Context, d dispute, level record.Level) (re
 // evidenceTimeout is how long each party has to supply its evidence after the answer, in ms.
 const evidenceTimeout = 24 * 3_600_000
 
-// loadCase reads a lease's receipt and job from the ledger. It also returns the gateway that supervised the job.
-func (j *Judge) loadCase(ctx context.Context, lease record.Ref) (x *Case, gateway record.NodeID, err error) {
+// loadCase reads a lease's receipt and job from the ledger.
+func (j *Judge) loadCase(ctx context.Context, lease record.Ref) (x *Case, err error) {
 	x = &Case{Params: j.cfg.Mesh.Params}
 	err = j.entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle},
 		func(_ record.Millis, e record.Signed[record.Entry]) {
@@ -366,7 +351,7 @@ func (j *Judge) loadCase(ctx context.Context, lease record.Ref) (x *Case, gatewa
 				x.Terms = e.Value.Job.Value
 			})
 	}
-	return x, x.Terms.Delegate, err
+	return x, err
 }
 
 // fetchModule fetches the job's body and module from its gateways.

@@ -35,7 +35,7 @@ var (
 	gateway = public(key("gateway")).ID()
 	node    = public(key("node")).ID()
 	mesh    = record.Mesh{Gateways: []record.Member{{Key: public(key("gateway"))}},
-		Params: record.ParamsAt(record.LevelTrust)}
+		Params: record.ParamsAt(record.LatestLevel)}
 )
 
 // A history builds a log of summaries and applies it to a Book.

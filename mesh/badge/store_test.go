@@ -35,7 +35,7 @@ type store struct {
 func newStore(t testing.TB, entries, parties int) *store {
 	s := &store{now: time.UnixMilli(20_000 * day), gateway: key("gateway")}
 	m := mesh
-	m.Keepers, m.Quorum, m.Mint, m.Level, m.Params.DailyMint = m.Gateways, 1, public(s.gateway), record.LevelTrust,
+	m.Keepers, m.Quorum, m.Mint, m.Level, m.Params.DailyMint = m.Gateways, 1, public(s.gateway), record.LatestLevel,
 		1<<60
 	s.live, s.Ledger = badge.New(m), must(ledger.Open(t.TempDir(), must(record.Sign(s.gateway, m)), s.gateway,
 		ledger.Config{Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return s.now }}))

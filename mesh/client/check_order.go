@@ -13,7 +13,7 @@ const orderLifetime = 48 * time.Hour
 
 // CheckJob has a job's gateway check every retained result that has no verdict, and returns once Checks has the new
 // verdicts. The tenant pays a result's price once more if the result is right, and is refunded if it is wrong. The
-// progress callback may be nil. The checks go on if ctx is cancelled. From record.LevelDelivery on, CheckJob does not
+// progress callback may be nil. The checks go on if ctx is cancelled. CheckJob does not
 // wait for a check that lacks its evidence or a checker.
 func (c *Client) CheckJob(ctx context.Context, job wire.JobInfo, progress func(wire.CheckProgress)) error {
 	order, err := record.Sign(c.key, record.CheckOrder{Job: job.Job, Expires: record.At(c.now().Add(orderLifetime))})

@@ -11,8 +11,7 @@ import (
 )
 
 // askCheckable asks a gateway whether some machine could check a request's tasks, which means recomputing them. The
-// request's features must have been chosen. Below record.LevelDelivery, it only finds out whether the storage quota has
-// room for the messages that the tasks exchange.
+// request's features must have been chosen.
 func (c *Client) askCheckable(
 	ctx context.Context, r Request, body record.Body, wait bool,
 ) (rep wire.CheckableReply, _ error) {
@@ -28,9 +27,6 @@ func (c *Client) askCheckable(
 		if storage.Room > 0 && r.Exchanged > storage.Room {
 			return wire.CheckableReply{No: true, Why: whyNoRoom}, nil
 		}
-	}
-	if level, err := c.Level(ctx); err != nil || level < record.LevelDelivery {
-		return rep, err
 	}
 	// Only the gateway can check inexact math. Its trace contains the results, so another provider could confirm them
 	// without doing the work.
@@ -93,10 +89,8 @@ func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body
 		if r.Verify && f.Refusal == nil {
 			f.Refusal = rep.VerifyError()
 		}
-	case terms.Check == record.Unchecked && r.optsOutOfChecks():
-		f.CheckNote = "a job with secrets, without retention or with the audit mode none allows no checks"
 	case terms.Check == record.Unchecked:
-		f.CheckNote = "the mesh's feature level is too low for checks"
+		f.CheckNote = "a job with secrets, without retention or with the audit mode none allows no checks"
 	case r.Service && !f.HasParts && !r.Verify:
 		const note = "the service has no parts, so a session that no node can repeat stays unchecked"
 		f.CheckNote = strings.TrimSuffix(note+"; "+rep.Why, "; ")

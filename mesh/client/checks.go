@@ -12,13 +12,11 @@ import (
 )
 
 // checkMode returns which of a job's tasks are checked.
-func (c *Client) checkMode(r Request) record.CheckMode {
-	c.choice.mu.Lock()
-	defer c.choice.mu.Unlock()
+func (r Request) checkMode() record.CheckMode {
 	switch {
 	case r.Verify:
 		return record.CheckAll
-	case c.choice.level < record.LevelTrust || r.optsOutOfChecks() || r.uncheckable:
+	case r.optsOutOfChecks() || r.uncheckable:
 		return record.Unchecked
 	}
 	return record.CheckSample
@@ -30,27 +28,19 @@ func (r Request) optsOutOfChecks() bool {
 	return r.Audit == record.AuditNone || len(r.Secrets) > 0 || r.NoRetention
 }
 
-// partsFeature returns the features for a checked job that has responses or states to commit to. Other jobs do
-// without them, and so still run on providers of older releases.
-func (c *Client) partsFeature(r Request) record.Features {
-	if r.Pool && !r.isElastic() || c.checkMode(r) == record.Unchecked || !r.Service && !sniff.ExportsStep(r.Module) {
+// partsFeature returns the features for a checked job that has responses or states to commit to.
+func (r Request) partsFeature() record.Features {
+	if r.Pool && !r.isElastic() || r.checkMode() == record.Unchecked || !r.Service && !sniff.ExportsStep(r.Module) {
 		return 0
 	}
-	c.choice.mu.Lock()
-	defer c.choice.mu.Unlock()
-	switch {
-	case c.choice.level < record.LevelBilling:
-		return 0
-	case c.choice.level < record.LevelEvidence:
-		return record.FeatureParts
-	case r.Pool: // The gateway relays the messages of an elastic pool, and so can keep them.
+	if r.Pool { // The gateway relays the messages of an elastic pool, and so can keep them.
 		return record.FeatureParts | record.FeatureEvidence | record.FeatureDigests
 	}
 	return record.FeatureParts | record.FeatureEvidence
 }
 
 // checkVerify returns an error if a request asks for checks that it cannot have.
-func (c *Client) checkVerify(ctx context.Context, r Request) error {
+func (r Request) checkVerify() error {
 	if !r.Verify {
 		return nil
 	}
@@ -58,12 +48,7 @@ func (c *Client) checkVerify(ctx context.Context, r Request) error {
 		return &wire.Error{Code: wire.Invalid, Next: "leave out --verify, or --secret and --audit none",
 			Text: "a job with secrets or the audit mode none cannot be verified, because no checker may read it"}
 	}
-	level, err := c.Level(ctx)
-	if err == nil && level < record.LevelTrust {
-		return &wire.Error{Code: wire.Invalid, Text: "this mesh's feature level is too low to verify results",
-			Next: "have its operator run meshctl mesh upgrade"}
-	}
-	return err
+	return nil
 }
 
 // UncheckedResults returns the number of results that a gateway could not check since it started, by cause.
@@ -86,8 +71,7 @@ type CheckReport struct {
 type JobChecks struct {
 	Verdicts []CheckReport       // oldest first
 	Drawn    map[record.Ref]bool // leases that were drawn for a check
-	// Open lists the leases that were selected for a check and have no verdict yet, oldest first. It includes only
-	// those from record.LevelDelivery on.
+	// Open lists the leases that were selected for a check and have no verdict yet, oldest first.
 	Open []wire.OpenDraw
 }
 

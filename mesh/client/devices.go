@@ -12,28 +12,6 @@ func (c *Client) Devices(ctx context.Context, id record.NodeID) ([]wire.Device, 
 	return collect(wire.Stream(ctx, c.endpoint, id, wire.DeviceStatus, wire.StatusRequest{}))
 }
 
-// checkNeeds rejects a number of GPUs, a record.Trust or features that the mesh cannot take yet.
-func (c *Client) checkNeeds(ctx context.Context, r Request) error {
-	if r.Needs.GPUs == 0 && r.Needs.Trust == nil && r.Needs.Features == 0 {
-		return nil
-	}
-	level, err := c.Level(ctx)
-	switch {
-	case err != nil:
-	case r.Needs.Features&record.FeatureLargeOutputs != 0 && level < record.LevelCommerce:
-		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
-			Text: "a --max-output above 1GiB needs a mesh at feature level 5"}
-	case r.Needs.Features != 0 && level < record.LevelCommerce:
-		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
-			Text: "a job that needs newer kernels, as for --kv-type f16 or q8_0, needs a mesh at feature level 5"}
-	case r.Needs.Trust != nil && level < record.LevelTrust:
-		return wire.RefuseTrust()
-	case level < record.LevelDevices:
-		return wire.RefuseGPUs()
-	}
-	return err
-}
-
 // Activity returns a provider's running tasks and memory use. The caller must be the provider's operator.
 func (c *Client) Activity(ctx context.Context, id record.NodeID) (wire.ActivityReply, error) {
 	return wire.Call(ctx, c.endpoint, id, wire.RunningTasks, wire.StatusRequest{})

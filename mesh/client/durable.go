@@ -24,17 +24,11 @@ func IsDurable(module []byte) bool { return sniff.ExportsServe(module) }
 
 // chooseDurability adapts a request whose module is a durable service. The job becomes a service that needs bit-exact
 // devices, so that another provider gives the same replies when calls are repeated after a failure.
-func (c *Client) chooseDurability(ctx context.Context, r *Request) error {
+func (r *Request) chooseDurability() error {
 	if !IsDurable(r.Module) {
 		return nil
 	}
-	level, err := c.Level(ctx)
 	switch {
-	case err != nil:
-		return err
-	case level < record.LevelTeam:
-		return &wire.Error{Code: wire.Invalid, Text: "a durable service needs a mesh at feature level 9",
-			Next: "have its operator run meshctl mesh upgrade"}
 	case r.Shards > 1 || r.Pool:
 		return &wire.Error{Code: wire.Invalid, Text: "a durable service has one state, and so only one task",
 			Next: "leave out --shards and --pool, or submit several jobs"}

@@ -35,7 +35,7 @@ func (c *Client) Erase(ctx context.Context, job record.Ref, terms record.Job) (E
 			continue
 		}
 		result.Bytes, result.Shared = result.Bytes+rep.Bytes, max(result.Shared, rep.Shared)
-		if c.hasDeferred(ctx, id, rep) {
+		if slices.Contains(rep.Pending, id) { // A gateway lists itself if it keeps the data until a check's verdict.
 			result.Deferred = append(result.Deferred, id)
 			rep.Pending = slices.DeleteFunc(rep.Pending, func(p record.NodeID) bool { return p == id })
 		}
@@ -54,17 +54,6 @@ func (c *Client) Erase(ctx context.Context, job record.Ref, terms record.Job) (E
 	return result, nil
 }
 
-// hasDeferred reports whether a gateway's reply says that it keeps the job's data for a check, and will erase it after
-// the verdict. A gateway says so by listing itself as pending. Below record.LevelDelivery, that only means that its
-// node was one of the job's providers.
-func (c *Client) hasDeferred(ctx context.Context, gateway record.NodeID, rep wire.EraseReply) bool {
-	if !slices.Contains(rep.Pending, gateway) {
-		return false
-	}
-	level, err := c.Level(ctx)
-	return err == nil && level >= record.LevelDelivery
-}
-
 func (c *Client) eraseOn(ctx context.Context, gateway record.NodeID, job record.Ref) (rep wire.EraseReply, err error) {
 	err = Retry(ctx, func() (err error) {
 		rep, err = wire.Call(ctx, c.endpoint, gateway, wire.Erase, wire.JobQuery{Job: job})
@@ -74,7 +63,7 @@ func (c *Client) eraseOn(ctx context.Context, gateway record.NodeID, job record.
 }
 
 // checkNoRetention rejects a request whose other options need its data to be kept.
-func (c *Client) checkNoRetention(ctx context.Context, r Request) error {
+func (r Request) checkNoRetention() error {
 	switch {
 	case !r.NoRetention:
 		return nil
@@ -83,10 +72,5 @@ func (c *Client) checkNoRetention(ctx context.Context, r Request) error {
 	case slices.ContainsFunc(r.Inputs, func(in Input) bool { return in.Public }):
 		return wire.Refuse(wire.Invalid, "public inputs are shared with other tenants, so they cannot be erased")
 	}
-	level, err := c.Level(ctx)
-	if err == nil && level < record.LevelFailover {
-		return &wire.Error{Code: wire.Invalid, Text: "a job without retention needs a mesh at feature level 2",
-			Next: "have the operator run meshctl mesh upgrade"}
-	}
-	return err
+	return nil
 }

@@ -12,28 +12,18 @@ import (
 
 // chooseExactness restricts a job that computes on a device to exact ones, unless it asks for inexact math or too few
 // exact devices match. The tenant signs that choice, so no provider can claim a tolerance for itself.
-func (c *Client) chooseExactness(ctx context.Context, r *Request) error {
+func (c *Client) chooseExactness(ctx context.Context, r *Request) {
 	isForced := r.Exact || r.Verify
 	// A job that never goes to the open market runs on the tenant's own nodes, whatever they are.
 	allowsInexact := asksForInexactMath(r.Args) || r.Overflow < 0
 	if !r.Exact && (!sniff.UsesDevice(r.Module) || allowsInexact && !isForced) {
-		return nil
-	}
-	switch level, err := c.Level(ctx); {
-	case err != nil:
-		return err
-	case level < record.LevelEvidence && r.Exact:
-		return &wire.Error{Code: wire.Invalid, Text: "--exact needs a mesh at feature level 7",
-			Next: "use --verify, or have the operator run meshctl mesh upgrade"}
-	case level < record.LevelEvidence:
-		return nil
+		return
 	}
 	exact := *r
 	exact.Needs.Features |= record.ExactFeatures
 	if isForced || c.matches(ctx, exact) {
 		*r = exact
 	}
-	return nil
 }
 
 // asksForInexactMath reports whether a module's arguments set the flag -math of the bundled modules to an inexact

@@ -23,14 +23,14 @@ type gatewayChoice struct {
 	askedAt time.Time // when a gateway last reported the level
 }
 
-// Gateway returns the ID of the gateway that this client submits jobs to. At record.LevelFailover, it changes
-// when that gateway fails, unless Config.Gateway names it.
+// Gateway returns the ID of the gateway that this client submits jobs to. It changes when that gateway fails,
+// unless Config.Gateway names it.
 func (c *Client) Gateway() record.NodeID {
 	g := &c.choice
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	_, member := c.Mesh().Value.Gateway(g.current)
-	if !g.pinned && (!member || g.level >= record.LevelFailover && c.picker.Down(g.current)) {
+	if !g.pinned && (!member || c.picker.Down(g.current)) {
 		g.current = c.picker.Order(c.gatewaysFrom(g.current))[0]
 	}
 	return g.current
@@ -45,19 +45,8 @@ func (c *Client) prefer(id record.NodeID) {
 	}
 }
 
-// failsOver reports whether the mesh is known to be at LevelFailover. Below that level a gateway may run a release that
-// knows only its own jobs, and would report any other job as not found.
-func (c *Client) failsOver() bool {
-	c.choice.mu.Lock()
-	defer c.choice.mu.Unlock()
-	return c.choice.level >= record.LevelFailover
-}
-
 // gateways returns the gateways that can serve the client's requests, starting with the current one.
 func (c *Client) gateways() []record.NodeID {
-	if !c.failsOver() {
-		return []record.NodeID{c.Gateway()}
-	}
 	return c.gatewaysFrom(c.Gateway())
 }
 
@@ -138,9 +127,8 @@ const (
 	// nearTie is how much later than the fastest gateway an earlier-listed one may reply and still be chosen. It keeps
 	// the choice stable among gateways that are about equally near.
 	nearTie = 25 * time.Millisecond
-	// preferredWait replaces nearTie below LevelFailover, where a job may be known only to the gateway that admitted
-	// it. It also limits the wait for a ready gateway once another has replied.
-	preferredWait = 1500 * time.Millisecond
+	// readyWait limits the wait for a ready gateway once another has replied.
+	readyWait = 1500 * time.Millisecond
 )
 
 // chooseGateway greets all gateways at once and makes the nearest ready one the current gateway. A dead gateway
@@ -168,8 +156,9 @@ func (c *Client) chooseGateway(ctx context.Context) error {
 			if g.err != nil || haveReady {
 				continue
 			}
-			wait := preferredWait
-			if haveReady = g.reply.Ready; haveReady && c.learn(g.reply) >= record.LevelFailover {
+			wait := readyWait
+			if haveReady = g.reply.Ready; haveReady {
+				c.learn(g.reply)
 				wait = nearTie + time.Since(begin)/4
 			}
 			deadline = time.After(wait)
@@ -195,11 +184,10 @@ func (c *Client) decided(ids []record.NodeID, got []*greeting) bool {
 
 func isReady(g *greeting) bool { return g != nil && g.reply.Ready }
 
-// choose prefers the first ready gateway, or else the first that replied. Below LevelFailover it waits for a starting
-// gateway, which may be the only one that knows the tenant's jobs. If none replied, it returns the reasons.
+// choose prefers the first ready gateway, or else the first that replied. If none replied, it returns the reasons.
 func (c *Client) choose(ids []record.NodeID, got []*greeting) error {
 	i := slices.IndexFunc(got, isReady)
-	if i < 0 || !c.failsOver() {
+	if i < 0 {
 		i = slices.IndexFunc(got, func(g *greeting) bool { return g != nil && g.err == nil })
 	}
 	if i >= 0 {

@@ -100,9 +100,8 @@ func (c *Client) Cancel(ctx context.Context, job record.Ref) error {
 // Call sends a request to a service job and returns the response. After an Unavailable error the request may or may not
 // have run. If a gateway failed, the next call uses another.
 //
-// From record.LevelBilling, the provider of a checked job signs each response, and Call returns an Unverified error in
-// place of one that differs. The client reports the signatures to the job's gateways, which compare them with the
-// trace.
+// The provider of a checked job signs each response, and Call returns an Unverified error in place of one that differs.
+// The client reports the signatures to the job's gateways, which compare them with the trace.
 //
 // A call to a durable service takes effect exactly once, and Call waits while the service moves. Concurrent calls are
 // in flight together. If ctx is cancelled first, the call may still take effect. If the service cannot continue from

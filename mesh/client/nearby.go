@@ -53,18 +53,10 @@ func (d Distance) within(limit record.Millis) bool {
 
 // NearMe surveys the providers, and returns a request that is placed by the round trips from this client. These then
 // decide r.Needs.MaxRTT too. If no provider is within that limit, NearMe returns the survey and a wire.NoMatch error.
-// The mesh must be at record.LevelFailover.
 func (c *Client) NearMe(ctx context.Context, r Request) (Request, Survey, error) {
 	if r.Pool {
 		return r, Survey{}, wire.Refuse(wire.Invalid,
 			"--near me cannot be used with --pool, whose tasks must be near each other")
-	}
-	level, err := c.Level(ctx)
-	if err == nil && level < record.LevelFailover {
-		err = wire.RefuseNearby()
-	}
-	if err != nil {
-		return r, Survey{}, err
 	}
 	s, err := c.Survey(ctx, r, nil)
 	if err != nil {

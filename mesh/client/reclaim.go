@@ -15,7 +15,7 @@ import (
 // Reclaim cancels a job and refunds its escrow through the keepers alone, for when the job's gateways are lost. It
 // returns the job's final status, without the private name and labels.
 //
-// Running leases can be cut only account.CancelGrace after the cancellation, and only at record.LevelFailover. While
+// Running leases can be cut only account.CancelGrace after the cancellation. While
 // Reclaim waits for that, it calls the waiting callback, if not nil, about once a second with the time left.
 func (c *Client) Reclaim(ctx context.Context, job record.Ref, waiting func(time.Duration)) (wire.JobInfo, error) {
 	for {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
@@ -77,71 +76,33 @@ func (c *Client) sendTo(ctx context.Context, id record.NodeID, s Signed) (wire.A
 }
 
 func (c *Client) sendUnreplicated(ctx context.Context, s Signed) (wire.Admitted, error) {
-	q, to := wire.JobRequest{Job: s.Job, Body: s.Body}, s.Job.Value.Delegate
+	to := s.Job.Value.Delegate
 	if c.choice.pinned {
 		to = c.Gateway()
 	}
-	a, err := c.sendTo(ctx, to, s)
-	if wire.Is(err, wire.Invalid) && strings.Contains(err.Error(), "unknown field") {
-		err = &wire.Error{
-			Code: wire.Invalid, Text: "submit: the gateway's version does not support an option of this job",
-			Next: "leave out --overflow or --pool, or have the gateway updated",
-		}
-	}
-	for _, d := range s.delegates {
-		if err == nil {
-			err = c.delegate(ctx, q, d)
-		}
-	}
-	return a, err
-}
-
-// delegate authorizes a gateway to take over a job that has no standbys, and sends it the job.
-func (c *Client) delegate(ctx context.Context, q wire.JobRequest, to record.NodeID) error {
-	t, ref := q.Job.Value, q.Job.Ref()
-	d := record.Delegation{Gateway: to, Job: ref, Amount: t.MaxTotal, Rate: t.MaxPrice, Expires: t.Expires}
-	_, err := c.author.Append(ctx, record.Entry{
-		Kind: record.TypeDelegate, Stream: ref, Idem: blob.Sum(append(ref[:], to[:]...)), Delegate: &d,
-	})
-	if err == nil {
-		_, err = wire.Call(ctx, c.endpoint, to, wire.Submit, q)
-	}
-	if err != nil {
-		return fmt.Errorf("delegate %s: %w", to.Short(), err)
-	}
-	return nil
+	return c.sendTo(ctx, to, s)
 }
 
 // defaultStandbys is the number of standbys of a job that names none. Two let the job outlive two gateways.
 const defaultStandbys = 2
 
-// backups returns the gateways that may take over a job from its delegate. At LevelFailover they are standbys, which
-// the job's terms name. Below that level they are delegates, each of which needs a Delegate entry.
-func (c *Client) backups(
-	ctx context.Context, r Request, delegate record.NodeID,
-) (standbys, delegates []record.NodeID, err error) {
+// standbys returns the gateways that may take over a job from its delegate.
+func (c *Client) standbys(r Request, delegate record.NodeID) ([]record.NodeID, error) {
 	all := c.gatewaysFrom(delegate)
 	var named []record.NodeID
 	for _, id := range r.Delegates {
 		// The client chooses the delegate, so naming it is a mistake only if the client had no choice.
 		if !slices.Contains(all, id) || id == delegate && (c.choice.pinned || len(all) == 1) {
-			return nil, nil, wire.Refuse(wire.Invalid,
+			return nil, wire.Refuse(wire.Invalid,
 				fmt.Sprintf("delegate %s: must be a gateway of this mesh other than %s", id.Short(), delegate.Short()))
 		}
 		if id != delegate && !slices.Contains(named, id) {
 			named = append(named, id)
 		}
 	}
-	if len(all) == 1 {
-		return nil, nil, nil
-	}
-	level, err := c.Level(ctx)
-	switch {
-	case err != nil || level < record.LevelFailover:
-		return nil, named, err
-	case len(named) > 0:
-		return named, nil, nil
+	if len(all) == 1 || len(named) > 0 {
+		return named, nil
 	}
 	others := c.picker.Order(c.inRegion(all[1:], r.Needs.Region))
-	return others[:min(len(others), defaultStandbys)], nil, nil
+	return others[:min(len(others), defaultStandbys)], nil
 }

@@ -75,7 +75,7 @@ type Request struct {
 	// if no exact one matches, or if the job asks for inexact math.
 	Exact bool
 	// Delegates lists the standby gateways, which store a copy of the job's data and take over if its gateway fails.
-	// Nil means up to two other gateways, or none in a mesh below record.LevelFailover.
+	// Nil means up to two other gateways.
 	Delegates []record.NodeID
 	// Secrets maps file names to the contents that the module sees under /run/secrets. They are encrypted with the
 	// public key in Holder, which must belong to the node in Needs.Node. Only that node can read them. The node must
@@ -139,8 +139,7 @@ type Signed struct {
 	Job  record.Signed[record.Job]
 	Body []byte // sealed
 
-	delegates []record.NodeID
-	uploads   []record.Blob // set only with Request.Preflight
+	uploads []record.Blob // set only with Request.Preflight
 	// The upload function sends the job's module and inputs to another gateway.
 	upload func(ctx context.Context, to record.NodeID) error
 }
@@ -189,7 +188,7 @@ func (c *Client) quoteRequest(ctx context.Context, r Request) (ids []record.Node
 	if err := c.chooseKernels(ctx, &r); err != nil {
 		return nil, q, err
 	}
-	if err := cmp.Or(c.checkNeeds(ctx, r), c.checkVerify(ctx, r)); err != nil {
+	if err := r.checkVerify(); err != nil {
 		return nil, q, err
 	}
 	return c.quoteOfTerms(r)
@@ -202,7 +201,7 @@ func (c *Client) quoteOfTerms(r Request) (ids []record.NodeID, q wire.QuoteReque
 		return nil, q, err
 	}
 	q.Terms, q.Nearby = c.terms(r, ids[0]), r.Nearby
-	if all := c.inRegion(c.gatewaysFrom(ids[0]), r.Needs.Region); len(all) > 1 && c.failsOver() {
+	if all := c.inRegion(c.gatewaysFrom(ids[0]), r.Needs.Region); len(all) > 1 {
 		q.Terms.Standbys = all[1:2]
 	}
 	return ids, q, nil
@@ -215,7 +214,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 	if err := c.chooseKernels(ctx, &r); err != nil {
 		return s, err
 	}
-	if err := cmp.Or(c.checkNoRetention(ctx, r), c.checkNeeds(ctx, r), c.checkVerify(ctx, r)); err != nil {
+	if err := cmp.Or(r.checkNoRetention(), r.checkVerify()); err != nil {
 		return s, err
 	}
 	r = c.placeNearCaller(ctx, r)
@@ -286,28 +285,21 @@ func (c *Client) prepare(r Request, up *uploader, body record.Body) (Signed, err
 		return Signed{}, fmt.Errorf("secrets: %w", err)
 	}
 	terms, m := c.terms(r, delegate), c.Mesh().Value
-	var delegates []record.NodeID
-	if terms.Standbys, delegates, err = c.backups(up.ctx, r, delegate); err != nil {
+	if terms.Standbys, err = c.standbys(r, delegate); err != nil {
 		return Signed{}, err
-	}
-	for _, id := range delegates {
-		if err := up.push(up.ctx, id, nil); err != nil {
-			return Signed{}, c.blobError("upload to "+id.Short(), err)
-		}
 	}
 	plain, err := record.Encode(body)
 	if err != nil {
 		return Signed{}, err
 	}
-	readers := slices.Concat([]record.PublicKey{c.key.PublicKey()}, m.GatewayKeys(terms.Gateways()),
-		m.GatewayKeys(delegates), m.Judges(terms))
+	readers := slices.Concat([]record.PublicKey{c.key.PublicKey()}, m.GatewayKeys(terms.Gateways()), m.Judges(terms))
 	sealed, err := c.sealer.Seal(plain, wire.SealBody, readers...)
 	if err != nil {
 		return Signed{}, err
 	}
 	terms.Body = blob.Sum(sealed)
 	job, err := record.Sign(c.key, terms)
-	return Signed{Job: job, Body: sealed, delegates: delegates}, err
+	return Signed{Job: job, Body: sealed}, err
 }
 
 // body returns the job's body with the module and input blobs not yet filled in.
@@ -356,7 +348,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	if r.Nearby != nil && !r.isNearbyMild {
 		r.Needs.Near, r.Needs.MaxRTT = delegate, 0
 	}
-	r.Needs.Features |= c.partsFeature(r)
+	r.Needs.Features |= r.partsFeature()
 	price, total := r.budget(c.Mesh().Value.Params)
 	return record.Job{
 		Shards: max(r.Shards, 1), Tier: cmp.Or(r.Tier, record.Bronze), MaxPrice: price, MaxTotal: total, Needs: r.Needs,
@@ -364,7 +356,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 			Output: cmp.Or(r.Limits.Output, 1<<30), VRAM: r.Limits.VRAM, Fuel: r.Limits.Fuel},
 		Retries: r.Retries, Preemptions: r.Preemptions, Retention: r.retention(),
 		Expires: record.At(c.now().Add(r.startWindow())), Nonce: random(16), Delegate: delegate,
-		Audit: r.Audit, Auditors: r.Auditors, NoRetention: r.NoRetention, Check: c.checkMode(r),
+		Audit: r.Audit, Auditors: r.Auditors, NoRetention: r.NoRetention, Check: r.checkMode(),
 	}
 }
 

@@ -28,9 +28,6 @@ func (c *Client) mayKeepWholeLogs(ctx context.Context, r Request) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, featuresTimeout)
 	defer cancel()
-	if level, err := c.Level(ctx); err != nil || level < record.LevelCommerce {
-		return false
-	}
 	var isKnown atomic.Bool
 	asking, ctx := errgroup.WithContext(ctx)
 	for _, id := range slices.DeleteFunc(c.gateways(), c.picker.Down) {

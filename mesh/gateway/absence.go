@@ -3,7 +3,6 @@ package gateway
 import (
 	"time"
 
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/wire"
 )
@@ -27,7 +26,7 @@ func (g *Gateway) mayRetryStart(a *attempt) bool {
 func (g *Gateway) awaitsReturn(a *attempt) bool {
 	isPlainService := a.Body.Service && !a.Body.Pool && !a.Terms.IsDurable()
 	isRestarted := a.logged == leaseRecovered && a.epoch == a.Lease.Value.Epoch
-	if !isPlainService || !isRestarted || a.hasResponded || g.env.Level() < record.LevelDelivery {
+	if !isPlainService || !isRestarted || a.hasResponded {
 		return false
 	}
 	j := a.job

@@ -243,11 +243,7 @@ func (g *Gateway) queueChecksLocked(j *job, e follower.Entry) {
 	for _, t := range tasks {
 		for _, s := range t.Settlements() {
 			if s.Drawn && j.logged.supervisor == g.env.ID {
-				drawn := j.settledLocked(s)
-				// A gateway that was down may be unable to reach the provider, which is not the provider's fault.
-				drawn.Redeemed = e.Settle != nil && e.Settle.Redeemed() && e.Settle.Receipt.Ref() == s.Receipt.Ref() &&
-					g.env.IsReady()
-				g.verifier.Check(drawn)
+				g.verifier.Check(j.settledLocked(s))
 			} else if s.Drawn {
 				g.verifier.Cancel(s.Receipt.Value.Lease)
 			}

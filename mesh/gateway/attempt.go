@@ -55,7 +55,7 @@ type attempt struct {
 func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
 	a := &attempt{Lease: lease, Terms: j.signed.Value, Body: j.body, job: j, begin: now,
 		lastEvent: time.Now(), limiter: newEventLimiter(), inLedger: make(chan struct{}),
-		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
+		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, shown: now}}
 	a.epoch = j.plan.Epoch
 	a.abandoned, a.abandon = context.WithCancel(context.Background())
 	j.attempts[lease.Value.Shard] = a
@@ -218,9 +218,6 @@ func (g *Gateway) recordFailure(ctx context.Context, a *attempt) attemptState {
 		a.err = nil // A preempted run is expected to end without a receipt.
 	}
 	g.fleet.RecordLoss(a.Lease, a.err)
-	if g.env.Level() < record.LevelBilling {
-		a.err = errors.Join(a.err, g.paySaved(ctx, a))
-	}
 	if g.settleSavedWork(ctx, a) {
 		return finished
 	}

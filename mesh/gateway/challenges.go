@@ -11,9 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A challenge is a dispute in the ledger about a payout, and must be answered with the run's transcript. From
-// record.LevelDelivery on, the provider may be offline by then. The job's gateways also hold the transcript, so they
-// answer in its place.
+// A challenge is a dispute in the ledger about a payout, and must be answered with the run's transcript. The
+// provider may be offline by then. The job's gateways also hold the transcript, so they answer in its place.
 
 const (
 	// challengesEvery is the interval between polls for challenges, and the time limit of one attempt to answer. A
@@ -25,9 +24,7 @@ const (
 func (g *Gateway) answerChallenges(ctx context.Context) {
 	var from uint64 // the ledger index from which challenges may still need an answer
 	for delay.Sleep(ctx, challengesEvery) {
-		if g.env.Level() >= record.LevelDelivery {
-			from = g.answerChallengesFrom(ctx, from)
-		}
+		from = g.answerChallengesFrom(ctx, from)
 	}
 }
 

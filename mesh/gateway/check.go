@@ -26,9 +26,6 @@ func (g *Gateway) checkJob(
 	case terms.Check == record.Unchecked:
 		return &wire.Error{Code: wire.Invalid, Text: "check: the job has opted out of checks, so it has no trace",
 			Next: "submit it without --audit none, --secret and --no-retention"}
-	case g.env.Level() < record.LevelBilling:
-		return &wire.Error{Code: wire.Invalid, Text: "check: this mesh's feature level is too low",
-			Next: "have its operator run meshctl mesh upgrade"}
 	case len(tasks) == 0 && expired, len(tasks) > 0 && g.storage.IsErased(j.ref):
 		return wire.Refuse(wire.NotFound, "check: the job's results are no longer retained")
 	}

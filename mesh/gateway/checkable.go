@@ -159,7 +159,7 @@ func (g *Gateway) checkLimit(ctx context.Context, _ wire.Caller, q wire.QuoteReq
 // checkVerifiable refuses a job that pays for checks which no machine could make. A client of an earlier release does
 // not ask beforehand.
 func (g *Gateway) checkVerifiable(ctx context.Context, terms record.Job, body record.Body) error {
-	if terms.Check != record.CheckAll || g.env.Level() < record.LevelDelivery || !wire.DeclaresSize(terms) {
+	if terms.Check != record.CheckAll || !wire.DeclaresSize(terms) {
 		return nil
 	}
 	quote := wire.QuoteRequest{Terms: terms, Nearby: body.Nearby}

@@ -104,7 +104,10 @@ func stateOf(g *Gateway) map[string]any {
 // A start from a checkpoint must reach the state of a full replay, wherever the checkpoint was taken.
 func TestCheckpointEqualsReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestMesh(t)
+		c := newTestMeshAt(t, record.OldestLevel-1)
+		c.append(record.Entry{
+			Kind: record.TypeUpgrade, Idem: record.Ref{2}, Upgrade: &record.Upgrade{Level: record.OldestLevel},
+		})
 		time.Sleep(time.Second)
 		(&fakeProvider{ask: 1000, hook: func(rpc string, _ int64) error {
 			if rpc == "start" {
@@ -112,9 +115,6 @@ func TestCheckpointEqualsReplay(t *testing.T) {
 			}
 			return nil
 		}}).open(c)
-		c.append(record.Entry{
-			Kind: record.TypeUpgrade, Idem: record.Ref{2}, Upgrade: &record.Upgrade{Level: record.LevelFailover},
-		})
 		var files [][]byte
 		for range 7 {
 			if _, err := c.submit(c.request(0)); err != nil {

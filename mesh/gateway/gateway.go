@@ -34,6 +34,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob/hub"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/gateway/internal/follower"
@@ -303,7 +304,13 @@ func (g *Gateway) run(ctx context.Context) error {
 	return nil
 }
 
-// catchUp applies the log from the checkpoint on, and returns the number of entries that the checkpoint covers.
+const (
+	levelPoll         = 250 * time.Millisecond
+	levelWarningDelay = 15 * time.Second // covers an election of the keepers
+)
+
+// catchUp applies the log from the checkpoint on, and returns the number of entries that the checkpoint covers. It
+// waits until a keeper has raised a retired feature level, whose rules would refuse or misprice this gateway's entries.
 func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
 	err = work.Retry(ctx, follower.IsTransient, func() (err error) {
 		covered, err = g.restore(ctx)
@@ -312,7 +319,20 @@ func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return covered, work.Retry(ctx, follower.IsTransient, func() error { return g.env.Ledger.Sync(ctx) })
+	for begin, hasWarned := time.Now(), false; ; {
+		err := work.Retry(ctx, follower.IsTransient, func() error { return g.env.Ledger.Sync(ctx) })
+		if err != nil || !g.env.Level().IsRetired() {
+			return covered, err
+		}
+		if !hasWarned && time.Since(begin) > levelWarningDelay {
+			hasWarned = true
+			g.env.Log.Warn("the gateway waits for a higher feature level; upgrade a keeper",
+				"has", g.env.Level(), "needs", record.OldestLevel)
+		}
+		if !delay.Sleep(ctx, levelPoll) {
+			return covered, context.Cause(ctx)
+		}
+	}
 }
 
 // sweep removes expired state.

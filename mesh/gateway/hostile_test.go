@@ -53,12 +53,18 @@ func (f dialer) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWr
 // newTestMesh starts a mesh. The functions may change the gateway's configuration.
 func newTestMesh(t *testing.T, changes ...func(*Config)) *testMesh {
 	t.Helper()
+	return newTestMeshAt(t, record.LatestLevel, changes...)
+}
+
+// newTestMeshAt starts a mesh whose file names a level. Nothing raises a retired one.
+func newTestMeshAt(t *testing.T, level record.Level, changes ...func(*Config)) *testMesh {
+	t.Helper()
 	c := &testMesh{t: t, tenant: newKey(t)}
 	key := newKey(t)
 	me := []record.Member{{Key: key.PublicKey()}}
 	c.mesh = record.Mesh{
 		Name: "test", Keepers: me, Quorum: 1, Mint: c.tenant.PublicKey(), Gateways: me, Params: record.DefaultParams(),
-		Created: record.At(time.Now()),
+		Created: record.At(time.Now()), Level: level,
 	}
 	quiet := slog.New(slog.DiscardHandler)
 	l, err := ledger.Open("ledger", sign(t, key, c.mesh), key, ledger.Config{FS: vfs.NewMem(), Log: quiet})

@@ -54,7 +54,7 @@ func checkTerms(q wire.JobRequest, m record.Mesh, l load, now record.Millis) err
 	return nil
 }
 
-func checkPool(t record.Job, body record.Body, level record.Level) error {
+func checkPool(t record.Job, body record.Body) error {
 	switch {
 	case !body.Pool:
 		return nil
@@ -64,9 +64,6 @@ func checkPool(t record.Job, body record.Body, level record.Level) error {
 	case body.Service || t.Preemptions > 0 && !isElastic(t, body):
 		return wire.Refuse(wire.Invalid,
 			"submit: a pool cannot be a service, and cannot allow preemptions without retries")
-	case isElastic(t, body) && level < record.LevelState:
-		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
-			Text: fmt.Sprintf("submit: a pool that replaces lost tasks needs feature level %d", record.LevelState)}
 	}
 	return nil
 }
@@ -80,19 +77,10 @@ func checkBodyLimits(t record.Job, body record.Body) error {
 }
 
 // checkDurable rejects a durable service whose options would keep it from being saved.
-func checkDurable(t record.Job, body record.Body, level record.Level) error {
+func checkDurable(t record.Job, body record.Body) error {
 	canBeSaved := t.Shards == 1 && body.Service && !body.Record && body.Secrets == nil
-	if t.IsDurable() && (level < record.LevelTeam || !canBeSaved) {
-		return wire.Refuse(wire.Invalid,
-			"submit: a durable service needs feature level 9, and has one task, no transcript and no secrets")
-	}
-	return nil
-}
-
-// checkOwnKernels rejects a job with own kernels while a gateway or a keeper may be unable to recompute it.
-func checkOwnKernels(t record.Job, level record.Level) error {
-	if t.HasOwnKernels() && level < record.LevelOwnKernels {
-		return wire.RefuseOwnKernels()
+	if t.IsDurable() && !canBeSaved {
+		return wire.Refuse(wire.Invalid, "submit: a durable service has one task, no transcript and no secrets")
 	}
 	return nil
 }

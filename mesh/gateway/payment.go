@@ -12,14 +12,13 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// postEvery is the interval, in milliseconds, at which a running lease's latest voucher is shown as spent. Below
-// record.LevelBilling, the voucher is also posted to the ledger then.
-const postEvery = 60_000
+// showEvery is the interval, in milliseconds, at which a running lease's latest voucher is shown as spent.
+const showEvery = 60_000
 
 // A paymentState tracks the vouchers that this gateway has issued for an attempt.
 type paymentState struct {
 	last      record.Voucher
-	posted    record.Millis // when a voucher was last posted to the ledger; initially the attempt's start
+	shown     record.Millis // when a voucher was last shown as spent; initially the attempt's start
 	toppingUp record.Amount // the top-up of the lease's reserve that is in flight; guarded by the job's mutex
 }
 
@@ -47,24 +46,11 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	g.sendVoucher(a.provider(), signed)
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
-	// Do not write vouchers to the ledger for a run that has a snapshot. A cut pays the highest one, but
-	// if this run is lost, only the work up to its last snapshot should be paid (see paySaved). The later work is
-	// redone by another provider, and would otherwise be paid twice.
-	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
-		p.posted = now
-		if g.env.Level() >= record.LevelBilling {
-			a.job.tasks[a.Lease.Value.Shard].vouched = v.Amount
-			return
-		}
-		// The ledger write fails harmlessly if the run has already ended.
-		g.env.Work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) })
+	// If a run with a snapshot is lost, only the work up to that snapshot is paid, so its vouchers would overstate.
+	if more && now-p.shown >= showEvery && a.snapshotLocked() == nil {
+		p.shown = now
+		a.job.tasks[a.Lease.Value.Shard].vouched = v.Amount
 	}
-}
-
-func (g *Gateway) postVoucher(ctx context.Context, a *attempt, v record.Signed[record.Voucher]) error {
-	return g.env.Ledger.Write(ctx, record.Entry{
-		Kind: record.TypeVoucher, Stream: a.job.ref, Idem: v.Ref(), Voucher: &v,
-	})
 }
 
 // maxVouchers limits how many vouchers are sent in one RPC. The provider verifies them as a batch.
@@ -150,8 +136,7 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 // blameHeartbeats suspends a provider for a day if its heartbeats have claimed over twice the work of its receipt. Only
 // a task that exits is judged, because a service or an interrupted task may bill less than it has reported.
 func (g *Gateway) blameHeartbeats(a *attempt, r record.Receipt) {
-	if a.Level >= record.LevelBilling && r.End == record.Exited && !a.Body.Service && !a.Body.Pool &&
-		a.payment.last.Work/2 > r.Usage.Billable() {
+	if r.End == record.Exited && !a.Body.Service && !a.Body.Pool && a.payment.last.Work/2 > r.Usage.Billable() {
 		g.env.Log.Warn("provider suspended", "node", a.provider().Short(), "job", r.Job.JobID(),
 			"why", "its heartbeats claimed more work than its receipt")
 		g.fleet.Suspend(a.provider(), g.env.Now()+env.Day)

@@ -43,7 +43,7 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 		t := market.Task{
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
 			Since: w.Since, Avoid: slices.Concat(w.Avoid, cooling), Warm: warm, Nearby: j.body.Nearby,
-			Tiered: g.fleet.Tiered(),
+			Tiered: true,
 		}
 		if j.body.Pool { // A replacement should not share a device with another rank.
 			for _, a := range j.attempts {

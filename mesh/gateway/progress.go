@@ -100,9 +100,6 @@ func (a *attempt) patience(did wire.Activity, leases int) time.Duration {
 // watchProgress returns an error if a run has stalled, and starts to move it if it is slow.
 func (g *Gateway) watchProgress(a *attempt, did wire.Activity) error {
 	p := &a.progress
-	if g.env.Level() < record.LevelBilling {
-		return nil
-	}
 	if p.changed.IsZero() || did.Stage != p.last.Stage || did.Ticks != p.last.Ticks {
 		p.changed = time.Now()
 	}

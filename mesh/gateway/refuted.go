@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/plan"
 	"idlemesh/mesh/wire"
 )
@@ -41,7 +40,7 @@ func (a *attempt) runsOnRefutedState() bool {
 // stopIfRefuted asks for the interim receipt of a run that can only lead to a wrong result. Its provider is paid for
 // the work so far. The request is repeated with each heartbeat, in case it was lost.
 func (g *Gateway) stopIfRefuted(a *attempt) {
-	if g.env.Level() < record.LevelDelivery || !a.isRefuted && !a.runsOnRefutedState() {
+	if !a.isRefuted && !a.runsOnRefutedState() {
 		return
 	}
 	if !a.isRefuted {

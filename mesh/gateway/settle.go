@@ -17,7 +17,7 @@ import (
 // fee, holdback and refund from that entry.
 func (g *Gateway) settle(ctx context.Context, a *attempt, preempted, moved bool) error {
 	r := *a.end.Receipt
-	a.Stopped, a.Level = a.job.stopping(), g.env.Level()
+	a.Stopped = a.job.stopping()
 	if err := a.Check(r.Value); err != nil {
 		return err
 	}
@@ -35,24 +35,16 @@ func (g *Gateway) settle(ctx context.Context, a *attempt, preempted, moved bool)
 		g.storage.KeepSnapshots(a.job.signed, a.job.snapshotOf(r.Value.Shard))
 	}
 	last, hasSnapshot := a.job.snapshotOf(r.Value.Shard)[r.Value.Shard]
-	for {
-		before, _ := a.task()
-		level := g.env.Level()
-		err := g.postReceipt(ctx, a, record.Settle{Receipt: r, Preempted: preempted, Moved: moved}, m, level)
-		if err == nil && hasSnapshot && r.Value.End == record.Exited && r.Value.Exit == 0 {
-			g.storage.DropSnapshot(a.job.signed, a.Lease.Value, last.Blob, a.job.otherTaskHas(r.Value.Shard, last.Blob))
-		}
-		// Another try can succeed only if the amount due has changed, through a higher voucher or an upgrade.
-		if after, _ := a.task(); err == nil || after.Vouched <= before.Vouched && g.env.Level() == level {
-			return err
-		}
+	err = g.postReceipt(ctx, a, record.Settle{Receipt: r, Preempted: preempted, Moved: moved}, m)
+	if err == nil && hasSnapshot && r.Value.End == record.Exited && r.Value.Exit == 0 {
+		g.storage.DropSnapshot(a.job.signed, a.Lease.Value, last.Blob, a.job.otherTaskHas(r.Value.Shard, last.Blob))
 	}
+	return err
 }
 
-// postReceipt completes and writes a settlement, under the rules of the given feature level.
-func (g *Gateway) postReceipt(
-	ctx context.Context, a *attempt, s record.Settle, m record.Manifest, level record.Level,
-) error {
+// postReceipt completes and writes a settlement.
+func (g *Gateway) postReceipt(ctx context.Context, a *attempt, s record.Settle, m record.Manifest) error {
+	level := g.env.Level()
 	j, l, r := a.job, a.Lease.Value, s.Receipt
 	j.mu.Lock()
 	t, last := j.plan.Tasks[l.Shard], j.plan.Last(r)
@@ -137,56 +129,15 @@ func (g *Gateway) savedWork(a *attempt) (_ wire.SavedWork, ok bool) {
 	a.job.mu.Lock()
 	isKept := a.snapshotLocked() != nil
 	a.job.mu.Unlock()
-	return saved, ok && isKept && g.env.Level() >= record.LevelDelivery
+	return saved, ok && isKept
 }
 
-// paySaved posts a voucher for the work that a lease without a receipt is still owed, such as that in its last
-// snapshot. It applies only below record.LevelBilling, where a voucher needs no receipt. Unlike settleSavedWork, it
-// does not end the lease.
-func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
-	j, l := a.job, a.Lease.Value
-	a.Took = g.env.Now() - a.begin
-	j.mu.Lock()
-	owed, task, posted := a.owedWithoutReceiptLocked(), j.plan.Tasks[l.Shard], j.plan.Posted(a.Lease.Ref())
-	j.mu.Unlock()
-	if owed > a.MaxWork() {
-		return nil
-	}
-	v := record.Voucher{
-		Lease: a.Lease.Ref(), Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: owed,
-		Amount: min(account.Charge(l.Rate, owed), task.Reserve),
-	}
-	if v.Amount <= task.Vouched {
-		return nil
-	}
-	signed, err := record.Sign(g.env.Key, v)
-	if err != nil {
-		return err
-	}
-	return g.postVoucher(ctx, a, signed)
-}
-
-// cut ends a failed lease without a receipt, so that the task can be leased again. It pays only the vouchers that
-// were posted below record.LevelBilling.
+// cut ends a failed lease without a receipt, so that the task can be leased again. It pays nothing, apart from
+// vouchers that the ledger took before the mesh was upgraded.
 func (g *Gateway) cut(ctx context.Context, a *attempt) error {
 	ref := a.Lease.Ref()
 	return g.env.Ledger.Write(ctx, record.Entry{
 		Kind: record.TypeCut, Stream: a.job.ref, Idem: follower.Idem("cut", ref),
 		Cut: &record.Cut{Lease: ref, Preempted: a.preempted()},
 	})
-}
-
-// owedWithoutReceiptLocked returns the work for which a lease that ends without a receipt is paid. That is the work or
-// rent in its last snapshot. A service that is preempted has already delivered its responses, so it is paid for
-// everything that it has reported.
-func (a *attempt) owedWithoutReceiptLocked() record.Work {
-	var owed record.Work
-	rent := a.Lease.Value.Rent
-	if s := a.snapshotLocked(); s != nil {
-		owed = max(s.LeaseWork, rent.Due(min(s.Used.Idle, uint64(max(a.Took, 0)))))
-	}
-	if rent > 0 && a.Body.Service && a.preempted() {
-		owed = max(owed, a.payment.last.Work)
-	}
-	return owed
 }

@@ -92,10 +92,7 @@ func (g *Gateway) acceptSnapshot(
 		own -= min(own, before)
 	}
 	saved := &snapshot{Snapshot: storage.Snapshot{Snapshot: s, Lease: a.Lease.Ref(), LeaseWork: own}}
-	// Below LevelFailover, a provider that advertises no features may still support the snapshot's format.
-	if g.env.Level() >= record.LevelFailover {
-		saved.requires = g.fleet.Features(a.provider()) & record.FeatureSnapshots
-	}
+	saved.requires = g.fleet.Features(a.provider()) & record.FeatureSnapshots
 	j.tasks[l.Shard].snapshot = saved
 	return own, replaced, true
 }

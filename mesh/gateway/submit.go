@@ -61,9 +61,8 @@ func (g *Gateway) openRequest(q wire.JobRequest) (record.Body, error) {
 		return body, err
 	}
 	t := q.Job.Value
-	return body, cmp.Or(checkPool(t, body, g.env.Level()), checkDurable(t, body, g.env.Level()),
-		checkOwnKernels(t, g.env.Level()), checkBodyLimits(t, body), g.fleet.CheckNeeds(t, body.Nearby),
-		checkMode(t, body))
+	return body, cmp.Or(checkPool(t, body), checkDurable(t, body), checkBodyLimits(t, body),
+		g.fleet.CheckNeeds(t, body.Nearby), checkMode(t, body))
 }
 
 // admit opens a valid job's escrow. It also succeeds if another of the job's gateways has just opened it, which happens

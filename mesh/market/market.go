@@ -57,7 +57,7 @@ type Task struct {
 	Warm map[record.NodeID]uint64
 	// Nearby, if not nil, holds the tenant's round trips, which replace Candidate.RTT. See Task.Distance.
 	Nearby *record.Nearby
-	// Tiered makes prices depend on the tier, as they do from record.LevelBilling on.
+	// Tiered makes prices depend on the tier, as every gateway has them. The simulator also runs without that.
 	Tiered bool
 }
 

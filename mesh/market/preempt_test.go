@@ -156,7 +156,7 @@ func TestRentLetsBronzeRunsWithoutSnapshotBePreempted(t *testing.T) {
 	}
 	saved, young := run(record.Bronze, true, 900_000), run(record.Bronze, false, 200_000)
 	runs := []Run{run(record.Silver, false, 200_000), run(record.Bronze, false, 300_000), young, saved}
-	got := Preempt(now, slices.Repeat([]Task{waits}, 4), runs, []Candidate{node}, record.ParamsAt(record.LevelTrust))
+	got := Preempt(now, slices.Repeat([]Task{waits}, 4), runs, []Candidate{node}, record.ParamsAt(record.LatestLevel))
 	if !slices.Equal(got, []Run{saved, young, runs[1]}) {
 		t.Errorf("Preempt = %+v, want the saved run first, then the bronze runs that lose least", got)
 	}

@@ -7,7 +7,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// tiered returns k tasks of a tier, with the prices of record.LevelBilling.
+// tiered returns k tasks of a tier, whose price depends on that tier.
 func tiered(k int, tier record.Tier) []Task {
 	ts := tasks(k)
 	for i := range ts {

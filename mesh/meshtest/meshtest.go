@@ -82,7 +82,8 @@ type Layout struct {
 	Keepers, Gateways int
 	// Separate gives each gateway its own node. Otherwise the first keepers are also gateways.
 	Separate bool
-	Level    record.Level // zero means the latest
+	// Level is the feature level in the mesh file, and zero means the latest. The keepers raise a retired one.
+	Level record.Level
 	// Params, if not nil, changes the mesh's parameters, which otherwise set no fee, holdback or rent.
 	Params func(*record.Params)
 	// Configure, if not nil, changes each gateway and keeper before its first start.

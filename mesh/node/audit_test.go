@@ -12,9 +12,6 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// levelWithoutChecks is the last feature level at which only an audit can find a false receipt.
-const levelWithoutChecks = 3
-
 // auditResult waits until a job's only task has been audited, and returns the result.
 func auditResult(t *testing.T, c *client.Client, job record.Ref) string {
 	t.Helper()
@@ -39,7 +36,7 @@ func TestAuditSuspendsOverbillingProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		liar, honest := seller(10, 0), seller(20, 0)
 		liar.Config.Workers.Start = inflatingWorker
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: levelWithoutChecks}, liar, honest)
+		m := meshtest.New(t, liar, honest)
 		m.Gate.Stop()
 		m.Gate.Config.Auditor = true
 		m.Gate.Start()
@@ -50,7 +47,8 @@ func TestAuditSuspendsOverbillingProvider(t *testing.T) {
 			node *meshtest.Node
 			says string
 		}{{liar, "the receipt is false: usage: fuel is "}, {honest, "the replay matches"}} {
-			job := submit(t, c, r)
+			// Without a check, only the audit can find the false receipt.
+			job := orFatal(c.Send(t.Context(), prepareWithMode(t, m, c, r, record.Unchecked)))(t).Job
 			settled := first(until(t, c, job, wire.Ended), wire.Settled)
 			if said := auditResult(t, c, job); settled.Node != want.node.Key.ID() ||
 				!strings.HasPrefix(said, want.says) {

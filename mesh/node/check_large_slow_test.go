@@ -18,7 +18,7 @@ func slowReferenceMesh(t *testing.T, sellers ...*meshtest.Node) *meshtest.Mesh {
 		s.Config.Workers.Device = "cpu"
 	}
 	return meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
-		d := record.ParamsAt(record.LevelTrust)
+		d := record.ParamsAt(record.LatestLevel)
 		p.Fee, p.Newcomers, p.Bandwidth = d.Fee, d.Newcomers, 5000
 	}}, sellers...)
 }

@@ -207,7 +207,7 @@ func (tc partsCase) run(t *testing.T) {
 		p.Config.Gauge = 100 * time.Millisecond
 	}
 	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
-		d, scale := record.ParamsAt(record.LevelTrust), max(tc.scale, 1)
+		d, scale := record.ParamsAt(record.LatestLevel), max(tc.scale, 1)
 		p.Fee, p.Newcomers = d.Fee, d.Newcomers
 		p.FLOPS, p.Bandwidth = d.FLOPS/scale, d.Bandwidth/scale
 	}}, p)

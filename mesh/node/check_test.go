@@ -26,7 +26,7 @@ func checkedLayout(t *testing.T, l meshtest.Layout, sellers ...*meshtest.Node) *
 		s.Config.Workers.Device = "cpu"
 	}
 	l.Params = func(p *record.Params) {
-		d := record.ParamsAt(record.LevelTrust)
+		d := record.ParamsAt(record.LatestLevel)
 		p.Fee, p.Newcomers = d.Fee, d.Newcomers
 	}
 	return meshtest.NewLayout(t, l, sellers...)

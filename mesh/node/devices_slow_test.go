@@ -15,7 +15,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Below LevelBilling, the ledger holds a voucher for the first minute when the device fails. The provider gives it up.
+// The provider holds vouchers for over a minute of work when the device fails, and gives them up.
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
 func TestDeviceFailureIsNotBilled(t *testing.T) {
@@ -23,21 +23,14 @@ func TestDeviceFailureIsNotBilled(t *testing.T) {
 		var fail atomic.Bool
 		n, _ := server()
 		n.Config.Workers.Start = startFaulty(&fail)
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelCommerce}, n)
+		m := meshtest.New(t, n)
 		c := m.FundedClient()
 		job := submit(t, c, steps(100))
 		time.Sleep(80 * time.Second)
-		posted := 0
-		for _, err := range c.Query(t.Context(), wire.QueryRequest{Kind: record.TypeVoucher}) {
-			posted++
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		fail.Store(true)
 		models, lost, paid := settledOn(t, c, job)
-		if posted == 0 || lost != 1 || len(strings.Fields(models)) != 1 || paid == 0 {
-			t.Errorf("%d vouchers were posted, %d attempts were lost, and %v was paid on %q", posted, lost, paid, models)
+		if lost != 1 || len(strings.Fields(models)) != 1 || paid == 0 {
+			t.Errorf("%d attempts were lost, and %v was paid on %q", lost, paid, models)
 		}
 		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{n: paid})
 		m.Verify()
@@ -92,13 +85,11 @@ func TestShutdownSnapshotsEveryStepModule(t *testing.T) {
 	})
 }
 
-// Selling several devices needs no feature level, because the ledger's records are unchanged.
-//
 // Slow: it simulates a whole mesh.
 func TestOwnerReclaimsOneOfSeveralDevices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, sensors := server()
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelBase}, n)
+		m := meshtest.New(t, n)
 		c, r := m.FundedClient(), steps(30)
 		r.Shards = 3
 		job := submit(t, c, r)
@@ -108,11 +99,12 @@ func TestOwnerReclaimsOneOfSeveralDevices(t *testing.T) {
 		if strings.Contains(models, "a100") || len(strings.Fields(models)) != 3 || lost != 1 {
 			t.Errorf("settled on %s after %d losses, want only the task on the a100 to move", models, lost)
 		}
-		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{n: paid})
-		r.Needs.GPUs = 2
-		if _, err := c.Submit(t.Context(), r); err == nil || !strings.Contains(err.Error(), "feature level 3") {
-			t.Errorf("two GPUs at the base level: %v", err)
+		spent := jobInfo(t, c, job).Spent
+		if spent <= paid {
+			t.Errorf("the job has cost %v, which leaves out the displaced attempt's interim receipt", spent)
 		}
+		paid = spent
+		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{n: paid})
 		m.Verify()
 	})
 }

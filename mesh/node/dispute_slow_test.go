@@ -22,7 +22,7 @@ func TestDispute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		liar, honest := seller(10, 0), seller(20, 0)
 		liar.Config.Workers.Start = inflatingWorker
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 1, Level: levelWithoutChecks}, liar, honest)
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 1}, liar, honest)
 		for _, k := range []*meshtest.Node{m.Gate, m.Keepers[0]} {
 			k.Stop()
 			k.Config.Auditor = true
@@ -32,7 +32,7 @@ func TestDispute(t *testing.T) {
 		if _, err := c.Deposit(t.Context(), m.Gate.Key.ID(), record.Credit, "challenge deposit"); err != nil {
 			t.Fatal(err)
 		}
-		lie := runAuditable(t, c, liar)
+		lie := runUnchecked(t, m, c)
 		if v, n := awaitVerdict(t, c, lie.Lease); v != record.Upheld || n != 2 {
 			t.Errorf("false receipt: got %v by %d keepers, want upheld by 2", v, n)
 		}
@@ -41,7 +41,7 @@ func TestDispute(t *testing.T) {
 			t.Errorf("the gateway has %v, %v pending, %v", b.Free, b.Pending, err)
 		}
 
-		truth := runAuditable(t, c, honest)
+		truth := runUnchecked(t, m, c)
 		b, err := c.Balance(t.Context(), honest.Key.ID())
 		if err != nil || b.Earned == 0 {
 			t.Fatalf("the honest one has %v, %v", b.Earned, err)
@@ -147,71 +147,41 @@ func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uin
 // Slow: It simulates minutes of heartbeats among three keepers.
 func TestReputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		silent := seller(10, 0)
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelState}, silent)
+		liar := seller(10, 0)
+		liar.Config.Workers.Start = inflatingWorker
+		m := meshtest.NewGateways(t, 2, liar)
 		other := m.Keepers[0]
 		c := m.FundedClient()
-		r := runAuditable(t, c, silent)
+		r := runUnchecked(t, m, c)
 		time.Sleep(5 * time.Second) // let the other gateway's keeper replicate all entries
-		other.Stop()                // restart, so that this gateway rebuilds its scores from the ledger
-		other.Config.Auditor = true
-		other.Start()
-		before := reliability(t, m, m.Gate, silent)
-		if q := reliability(t, m, other, silent); q != before || q == 0 {
+		// The restart also makes the other gateway rebuild its scores from the ledger.
+		for _, k := range m.Keepers {
+			k.Stop()
+			k.Config.Auditor = true
+			k.Start()
+		}
+		before := reliability(t, m, m.Gate, liar)
+		if q := reliability(t, m, other, liar); q != before || q == 0 {
 			t.Errorf("before %d at one gateway, %d at the other", before, q)
 		}
-		silent.Stop()
 		challenge(t, c, r.Lease)
-		all := append([]*meshtest.Node{m.Gate}, m.Keepers...)
-		// Stop the nodes while an hour passes, because simulating an hour of Raft heartbeats would take a minute.
-		for _, n := range all {
-			n.Stop()
-		}
-		time.Sleep(time.Hour)
-		for _, n := range all {
-			n.Start()
-		}
 		if v, _ := awaitVerdict(t, c, r.Lease); v != record.Upheld {
 			t.Fatal(v)
 		}
-		silent.Start()
 		time.Sleep(2 * time.Minute)
-		after := reliability(t, m, m.Gate, silent)
-		if after >= before/10 || reliability(t, m, other, silent) != after {
-			t.Errorf("%d before, %d after; %d at the other gateway", before, after, reliability(t, m, other, silent))
+		after := reliability(t, m, m.Gate, liar)
+		if after >= before/10 || reliability(t, m, other, liar) != after {
+			t.Errorf("%d before, %d after; %d at the other gateway", before, after, reliability(t, m, other, liar))
 		}
 		m.Gate.Stop()
 		m.Gate.Start()
-		if q := reliability(t, m, m.Gate, silent); q != after {
+		if q := reliability(t, m, m.Gate, liar); q != after {
 			t.Errorf("%d after a restart, %d before it", q, after)
 		}
 	})
 }
 
-// Below record.LevelDelivery, a provider that does not answer a challenge loses the dispute by default. No keeper has
-// to approve that verdict.
-//
-// Slow: its simulation of a whole mesh takes about a second or more.
-func TestUnansweredChallengeIsUpheld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		silent := seller(10, 0)
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelState}, silent)
-		m.Gate.Stop()
-		m.Gate.Config.Auditor = true
-		m.Gate.Start()
-		c := m.FundedClient()
-		r := runAuditable(t, c, silent)
-		silent.Stop()
-		challenge(t, c, r.Lease)
-		if v, n := awaitVerdict(t, c, r.Lease); v != record.Upheld || n != 0 {
-			t.Errorf("got %v by %d keepers, want upheld by 0", v, n)
-		}
-		checkBalances(t, m, c, 0, nil)
-		m.Verify()
-	})
-}
-
-// runUnchecked is like runAuditable for a task whose payout no check makes final.
+// runUnchecked runs a task whose payout no check makes final. The given keepers may audit it, and none means all.
 func runUnchecked(t *testing.T, m *meshtest.Mesh, c *client.Client, auditors ...record.NodeID) record.Receipt {
 	t.Helper()
 	r := steps(2)

@@ -6,7 +6,6 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
 
@@ -29,19 +28,6 @@ func awaitVerdict(t *testing.T, c *client.Client, lease record.Ref) (record.Verd
 	}
 	t.Fatal("the dispute was never resolved")
 	return 0, 0
-}
-
-// runAuditable runs a task on the given provider and allows the given keepers to audit it. If no keepers are given,
-// any keeper may audit it.
-func runAuditable(t *testing.T, c *client.Client, by *meshtest.Node, auditors ...record.NodeID) record.Receipt {
-	t.Helper()
-	r := steps(2)
-	r.Audit, r.Auditors = record.AuditAny, auditors
-	e := first(until(t, c, submit(t, c, r), wire.Ended), wire.Settled)
-	if e.Receipt == nil || e.Receipt.By() != by.Key.ID() {
-		t.Fatalf("another provider has run it: %+v", e)
-	}
-	return e.Receipt.Value
 }
 
 // The challenge helper disputes the payment for a lease on behalf of the tenant. The provider has 61 minutes to

@@ -57,24 +57,6 @@ func TestHourOfTrainingGetsAVerdict(t *testing.T) {
 	}
 }
 
-// Slow: It simulates a day.
-func TestEvidenceThatNeverArrivesIsRefundedAfterADay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := newEvidenceMeshAt(t, record.LevelEvidence, meshtest.Call.Honest)
-		p, _ := meshtest.Adder(100, 1)
-		job, price := m.settle(p)
-		m.seller.Stop()
-		time.Sleep(wire.EvidencePeriod)
-		if early := orFatal(m.c.Checks(t.Context(), job))(t).Verdicts; len(early) > 0 {
-			t.Fatalf("before the day is over: %+v", early)
-		}
-		if v := firstVerdict(t, m.c, job, 10*time.Minute); v.Result != record.CheckUnproven || v.Refund != price {
-			t.Errorf("the check of a task of %v: %+v", price, v)
-		}
-		m.Verify()
-	})
-}
-
 // A provider computes wrongly from its first call, and tells one or two lies about the run. It is paid nothing.
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
@@ -87,12 +69,6 @@ func TestNoLieAboutAWrongRunIsPaid(t *testing.T) {
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
 func TestSlowGatewayChecksIntervals(t *testing.T) {
-	t.Run("level 7", func(t *testing.T) { testIntervals(t, record.LevelEvidence, record.CheckUnproven) })
-	t.Run("level 8", func(t *testing.T) { testIntervals(t, record.LevelDelivery, record.CheckFailed) })
-}
-
-// The last argument is the verdict on a provider that cannot reproduce a state.
-func testIntervals(t *testing.T, level record.Level, noState record.CheckResult) {
 	const steps, unreproducible = 300, "a fault that the provider cannot reproduce"
 	ended := false
 	onlyOnce := meshtest.WrongWhere(func(sum int) bool {
@@ -106,11 +82,11 @@ func testIntervals(t *testing.T, level record.Level, noState record.CheckResult)
 		"honest":            {meshtest.Call.Honest, record.CheckPassed},
 		"every tenth step":  {everyTenthStep(), record.CheckFailed},
 		"the final weights": {meshtest.WrongAt(steps), record.CheckFailed},
-		unreproducible:      {onlyOnce, noState},
+		unreproducible:      {onlyOnce, record.CheckFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := newEvidenceMeshAt(t, level, tc.cheat)
+				m := newEvidenceMesh(t, tc.cheat)
 				p, _ := meshtest.Adder(steps, 1)
 				job, price := m.settle(p)
 				v := firstVerdict(t, m.c, job, 10*time.Minute)

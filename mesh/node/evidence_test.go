@@ -31,17 +31,13 @@ type evidenceMesh struct {
 }
 
 func newEvidenceMesh(t *testing.T, cheat meshtest.Cheat) *evidenceMesh {
-	return newEvidenceMeshAt(t, record.LatestLevel, cheat)
-}
-
-func newEvidenceMeshAt(t *testing.T, level record.Level, cheat meshtest.Cheat) *evidenceMesh {
 	m := &evidenceMesh{t: t, seller: cpuSeller(0, cheat)}
 	m.gateway.Each = 200 * additionTime
 	m.seller.Config.Workers.Device = "cpu"
 	m.seller.Config.SaveEvery = 100 * time.Microsecond // In virtual time, only an Adder's little fuel counts as work.
-	m.Mesh = meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level, Params: func(p *record.Params) {
+	m.Mesh = meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
 		const bytesPerAddition = 768
-		d := record.ParamsAt(record.LevelTrust)
+		d := record.ParamsAt(record.LatestLevel)
 		p.Fee, p.Newcomers, p.Bandwidth = d.Fee, d.Newcomers, bytesPerAddition*uint64(time.Second/additionTime)
 	}}, m.seller)
 	m.Gate.Tamper(m.gateway.Start)
@@ -164,7 +160,6 @@ func forgeries() map[string]func(*sandbox.Result) {
 		"an exit code": func(r *sandbox.Result) { r.Exit = 1 },
 		"more work":    func(r *sandbox.Result) { r.Usage.Work += 50e6 },
 		"more fuel":    func(r *sandbox.Result) { r.Usage.Fuel += 50e6 },
-		"legacy WASI":  func(r *sandbox.Result) { r.LegacyWASI = true },
 		"no trace":     func(r *sandbox.Result) { r.Trace = nil },
 		"a shortage":   traced(func(r *sandbox.Result) { r.Trace.Constrained = true }),
 		"a tolerance":  traced(func(r *sandbox.Result) { r.Trace.Tolerant = true }),
@@ -235,28 +230,4 @@ func TestRequestsThatTheProviderAddsAreRefunded(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A provider answers requests and then loses the lease, twice for one tenant and then for another.
-func TestLostLeaseWithResponsesIsUnprovenAtLevel7(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := cpuSeller(1, nil)
-		m := checkedLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelEvidence}, p)
-		p.Tamper(meshtest.Forger{Result: func(r *sandbox.Result) { r.End = sandbox.NodeLost }}.Around(worker.InProcess))
-		one, other := m.FundedClient(), m.Client(meshtest.NewKey(t))
-		orFatal(one.Deposit(t.Context(), other.ID(), 2*meshtest.Price, "other"))(t)
-		for i, c := range []*client.Client{one, one, other} {
-			s := startService(t, m, c, 0, 1)
-			s.call(nil)
-			must(t, c.Cancel(t.Context(), s.job))
-			v := firstVerdict(t, c, s.job, time.Minute)
-			if v.Result != record.CheckUnproven || isSuspended(t, c, p) != (c == other) {
-				t.Fatalf("after lease %d, the verdict is %+v, and the suspension %v", i, v, isSuspended(t, c, p))
-			}
-		}
-		if got := orFatal(one.UncheckedResults(t.Context(), m.Gate.Key.ID()))(t); got["no-evidence"] != 3 {
-			t.Errorf("the gateway counts %v", got)
-		}
-		m.Verify()
-	})
 }

@@ -11,7 +11,6 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
@@ -148,14 +147,17 @@ func TestEveryGatewayServesAFinishedJob(t *testing.T) {
 	})
 }
 
-// Below LevelFailover, only a job's own gateway has its outputs.
+// The job has no standby, so only its own gateway has the outputs.
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
 func TestOutputIsReadFromAGatewayThatRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
+		m := meshtest.NewGateways(t, 2, seller(10, 0))
 		c := m.FundedClient()
-		settled := first(watchToEnd(t, c, submit(t, c, steps(1))), wire.Settled)
+		s := orFatal(c.Prepare(t.Context(), steps(1)))(t)
+		s.Job.Value.Standbys = nil
+		s.Job = orFatal(record.Sign(m.Tenant, s.Job.Value))(t)
+		settled := first(watchToEnd(t, c, orFatal(c.Send(t.Context(), s))(t).Job), wire.Settled)
 		time.Sleep(time.Second)
 		m.Gate.Crash()
 		output := make(chan string)
@@ -181,31 +183,6 @@ func TestEveryGatewayWatchesAndCancelsARunningJob(t *testing.T) {
 				t.Errorf("the job ended with %+v", end)
 			}
 		}
-	})
-}
-
-// Slow: it simulates a whole mesh.
-func TestUpgradeTurnsOnStandbys(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
-		c := m.FundedClient()
-		replicated := func() bool {
-			s := orFatal(c.Prepare(t.Context(), steps(1)))(t)
-			watchToEnd(t, c, orFatal(c.Send(t.Context(), s))(t).Job)
-			return s.Job.Value.Replicated()
-		}
-		before, releases := replicated(), c.Releases(t.Context())
-		orFatal(c.Upgrade(t.Context(), record.LevelFailover))(t)
-		time.Sleep(15 * time.Second)
-		if after := replicated(); before || !after {
-			t.Errorf("jobs had standbys before the upgrade: %v, and after it: %v", before, after)
-		}
-		if len(releases) != 4 || slices.ContainsFunc(releases, func(r client.MemberRelease) bool {
-			return r.Supports != record.LatestLevel
-		}) {
-			t.Errorf("the releases are %+v", releases)
-		}
-		m.Verify()
 	})
 }
 

@@ -52,7 +52,7 @@ func runHonestTasks(t *testing.T, rng *rand.Rand, counts map[string]int) {
 		sellers = append(sellers, s)
 	}
 	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Params: func(p *record.Params) {
-		d := record.ParamsAt(record.LevelTrust)
+		d := record.ParamsAt(record.LatestLevel)
 		p.Fee, p.Newcomers, p.Bandwidth = d.Fee, d.Newcomers, 30_000 // An Adder then commits after every fourth call.
 	}}, sellers...)
 	m.FundedClient()

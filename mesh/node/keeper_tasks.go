@@ -43,6 +43,9 @@ func (n *Node) startKeeperTasks() {
 			return n.keeper.ApproveRewind(ctx, r, record.At(n.cfg.Now()), n.quorumConfirmsClock())
 		})
 	n.runs = append(n.runs, n.afterClockCheck(n.correctLedgerTime), n.watchArchive)
+	if n.mesh.Value.FeatureLevel().IsRetired() {
+		n.runs = append(n.runs, n.afterClockCheck(n.raiseRetiredLevel))
+	}
 	if n.cfg.Backups != "" {
 		n.runs = append(n.runs, n.takeBackups)
 	}

@@ -91,7 +91,7 @@ func threeKeepers(t *testing.T) *keeperCluster {
 	s.dir, s.tenant = tenant.dir, tenant.key
 	m := record.Mesh{
 		Name: "three", Quorum: 2, Mint: s.tenant.PublicKey(), Params: record.DefaultParams(),
-		Created: record.At(time.Now()),
+		Created: record.At(time.Now()), Level: record.LatestLevel,
 	}
 	for range 3 {
 		pc, err := net.ListenPacket("udp", "127.0.0.1:0")

@@ -97,26 +97,18 @@ func TestMaxRTTRefusalNamesTheNearest(t *testing.T) {
 
 func TestNearMeRefusesInvalidRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old := newLineMesh(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelBase})
 		m := newLineMesh(t, oneGateway)
-		if _, _, err := old.c.NearMe(t.Context(), steps(1)); !wire.Is(err, wire.Invalid) {
-			t.Errorf("at level 1: %v", err)
-		}
 		if _, _, err := m.c.NearMe(t.Context(), client.Request{Pool: true}); !wire.Is(err, wire.Invalid) {
 			t.Errorf("with a pool: %v", err)
 		}
-		for name, tc := range map[string]struct {
-			c      *client.Client
-			nearby record.Nearby
-		}{
-			"level 1":  {old.c, record.Nearby{}},
-			"too long": {m.c, record.Nearby{Nodes: make([]record.NodeRTT, record.MaxNearby+1)}},
-			"negative": {m.c, record.Nearby{Nodes: []record.NodeRTT{{RTT: -1}}}},
+		for name, nearby := range map[string]record.Nearby{
+			"too long": {Nodes: make([]record.NodeRTT, record.MaxNearby+1)},
+			"negative": {Nodes: []record.NodeRTT{{RTT: -1}}},
 		} {
 			r := steps(1)
-			r.Nearby = &tc.nearby
-			_, quoted := tc.c.Quote(t.Context(), r)
-			if _, err := tc.c.Submit(t.Context(), r); !wire.Is(err, wire.Invalid) || !wire.Is(quoted, wire.Invalid) {
+			r.Nearby = &nearby
+			_, quoted := m.c.Quote(t.Context(), r)
+			if _, err := m.c.Submit(t.Context(), r); !wire.Is(err, wire.Invalid) || !wire.Is(quoted, wire.Invalid) {
 				t.Errorf("%s: Submit = %v, Quote = %v", name, err, quoted)
 			}
 		}

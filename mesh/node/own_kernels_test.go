@@ -17,7 +17,6 @@ import (
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
-	"idlemesh/sandbox/wasmbin"
 )
 
 // tripling returns a job whose own kernel stores three times each item's number, and how its output must start.
@@ -35,8 +34,8 @@ func tripling() (client.Request, string) {
 		Params: [10]uint32{kernel.CustomFuel: 1 << 16},
 	}
 	module := meshtest.Program{Data: data, List: slices.Repeat([]kernel.Command{command}, 8), Steps: 2}.Wasm()
-	module = wasmbin.AppendCustom(module, "marker", []byte(kernel.VersionVariable+":needs=8"))
 	r := client.Request{Module: module, MaxPrice: meshtest.Price, Retries: 3}
+	r.Needs.Features = record.FeatureOwnKernels
 	return r, "\x00\x00\x00\x00\x03\x00\x00\x00\x06\x00\x00\x00\x09\x00\x00\x00"
 }
 
@@ -94,22 +93,6 @@ func TestGPUInATeamRunsOwnKernels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, _ := newTeam(t, inexactSeller(meshtest.Call.Honest))
 		tripleOn(t, joinTeam(t, m))
-	})
-}
-
-func TestOwnKernelsNeedTheirLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		layout := meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelOwnKernels - 1}
-		c := meshtest.NewLayout(t, layout, cpuSeller(1, nil)).FundedClient()
-		r, _ := tripling()
-		if _, err := c.Prepare(t.Context(), r); err == nil || !strings.Contains(err.Error(), "feature level 9") {
-			t.Errorf("before the upload: %v", err)
-		}
-		r = steps(1)
-		r.Needs.Features = record.FeatureOwnKernels
-		if _, err := c.Submit(t.Context(), r); err == nil || !strings.Contains(err.Error(), "feature level 9") {
-			t.Errorf("at the gateway: %v", err)
-		}
 	})
 }
 

@@ -48,36 +48,6 @@ func TestHeartbeatsDoNotSetTheBill(t *testing.T) {
 	}
 }
 
-// Below LevelBilling, a provider that dies keeps the payment for the vouchers in the ledger. The provider of the
-// next attempt is paid only for its own work, and no provider is paid twice.
-//
-// Slow: its simulation of a whole mesh takes about a second or more.
-func TestLostAfterVouchers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelCommerce},
-			seller(10, 0), seller(20, 0))
-		c := m.FundedClient()
-		job := submit(t, c, steps(100))
-		until(t, c, job, wire.Progress)
-		time.Sleep(75 * time.Second)
-		m.Sellers[0].Cut(true)
-		m.Sellers[0].Stop()
-		all := until(t, c, job, wire.Ended)
-		lost, settled := first(all, wire.Lost), first(all, wire.Settled)
-		posted := vouchers(t, c, job)
-		if lost.Node != m.Sellers[0].Key.ID() || settled.Node != m.Sellers[1].Key.ID() || len(posted) != 2 {
-			t.Fatalf("lost %s, settled %s, posted %+v", lost.Node.Short(), settled.Node.Short(), posted)
-		}
-		before := posted[0].Amount
-		if ended := first(all, wire.Ended); before == 0 || ended.Price != before+settled.Price {
-			t.Errorf("the job cost %v: %v before the loss and %v after", ended.Price, before, settled.Price)
-		}
-		checkBalances(t, m, c, before+settled.Price,
-			map[*meshtest.Node]record.Amount{m.Sellers[0]: before, m.Sellers[1]: settled.Price})
-		m.Verify()
-	})
-}
-
 // When a job runs out of credits, its task pauses and the tenant is notified. If the tenant adds credits, the task
 // continues. If not, the task is ended after a timeout and the provider is paid for the work so far.
 //

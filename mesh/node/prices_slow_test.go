@@ -13,28 +13,19 @@ import (
 )
 
 // Slow: its simulation of a whole mesh takes about a second or more.
-func TestBronzeIsPaidLessThanGoldFromLevelBilling(t *testing.T) {
-	const unset = 0
-	for _, tc := range []struct {
-		level   record.Level
-		floors  []record.Amount
-		percent record.Amount
-	}{
-		{record.LevelBilling, []record.Amount{unset}, 65}, {record.LevelBilling, []record.Amount{unset, unset}, 65},
-		{record.LevelBilling, []record.Amount{300}, 65}, {record.LevelBilling, []record.Amount{100, 400, 500}, 65},
-		{record.LevelCommerce, []record.Amount{300}, 100},
-	} {
-		t.Run(fmt.Sprint("level ", tc.level, " floors ", tc.floors), func(t *testing.T) {
+func TestBronzeIsPaidLessThanGold(t *testing.T) {
+	const unset, percent = 0, 65
+	for _, floors := range [][]record.Amount{{unset}, {unset, unset}, {300}, {100, 400, 500}} {
+		t.Run(fmt.Sprint("floors ", floors), func(t *testing.T) {
 			paid := map[record.Tier]record.Amount{}
 			for _, tier := range []record.Tier{record.Bronze, record.Gold} {
 				synctest.Test(t, func(t *testing.T) { // A new mesh for each tier keeps the reputations equal.
 					var sellers []*meshtest.Node
-					for _, floor := range tc.floors {
+					for _, floor := range floors {
 						s := seller(floor, 0)
 						s.Config.Policy.DefaultFloor, sellers = floor == unset, append(sellers, s)
 					}
-					c := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: tc.level}, sellers...).
-						FundedClient()
+					c := meshtest.New(t, sellers...).FundedClient()
 					r := steps(3)
 					r.Tier = tier
 					quote := orFatal(c.Quote(t.Context(), r))(t)
@@ -46,8 +37,8 @@ func TestBronzeIsPaidLessThanGoldFromLevelBilling(t *testing.T) {
 				})
 			}
 			if bronze, gold := 100*paid[record.Bronze], paid[record.Gold]; gold == 0 ||
-				bronze < (tc.percent-1)*gold || bronze > (tc.percent+1)*gold {
-				t.Errorf("paid %v, want %d %% for bronze", paid, tc.percent)
+				bronze < (percent-1)*gold || bronze > (percent+1)*gold {
+				t.Errorf("paid %v, want %d %% for bronze", paid, percent)
 			}
 		})
 	}

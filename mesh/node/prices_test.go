@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -12,28 +11,23 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-func TestCheckReproducesTheBillUnderEitherMetering(t *testing.T) {
-	const n, name = 64, kernel.VersionVariable
+func TestCheckReproducesTheBillOfHalfPrecision(t *testing.T) {
+	const n = 64
 	at := func(matrix uint64) kernel.Operand { return kernel.Operand{Buffer: 1, Offset: matrix * 4 * n * n} }
 	module := meshtest.Program{Data: make([]float32, 2*n*n), Steps: 1, List: []kernel.Command{
 		{Op: kernel.GemmF16, M: n, N: n, K: n, Dst: at(0), A: at(1), B: at(1)},
 	}}.Wasm()
-	module = slices.Concat(module, []byte{0, 1 + byte(len(name)), byte(len(name))}, []byte(name)) // a custom section
-	const millisAtFP32 = 2 * n * n * n / 1024
-	for level, want := range map[record.Level]record.Work{
-		record.LevelCommerce: millisAtFP32, record.LevelBilling: millisAtFP32 / kernel.HalfSpeedup,
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			c := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level,
-				Params: func(p *record.Params) { p.FLOPS = 1_024_000 }}, seller(1, 0)).FundedClient()
-			all, _, checks := outcomeOf(t, c,
-				submit(t, c, client.Request{Module: module, MaxPrice: meshtest.Price, Verify: true}))
-			if work := first(all, wire.Settled).Receipt.Value.Usage.Work; work/1e6 != want ||
-				len(checks) != 1 || checks[0].Result != record.CheckPassed {
-				t.Errorf("level %d: %v ms of work, want %d; the checks are %+v", level, work, want, checks)
-			}
-		})
-	}
+	const want = 2 * n * n * n / 1024 / kernel.HalfSpeedup
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1,
+			Params: func(p *record.Params) { p.FLOPS = 1_024_000 }}, seller(1, 0)).FundedClient()
+		all, _, checks := outcomeOf(t, c,
+			submit(t, c, client.Request{Module: module, MaxPrice: meshtest.Price, Verify: true}))
+		if work := first(all, wire.Settled).Receipt.Value.Usage.Work; work/1e6 != want ||
+			len(checks) != 1 || checks[0].Result != record.CheckPassed {
+			t.Errorf("%v ms of work, want %d; the checks are %+v", work, want, checks)
+		}
+	})
 }
 
 func TestProviderDeclinesMemoryThatItCannotGrant(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 )
 
 // sixGateways returns a mesh whose one provider is near the last three gateways. The first three are keepers.
-func sixGateways(t *testing.T, level record.Level) (*meshtest.Mesh, *meshtest.Node) {
-	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 6, Level: level})
+func sixGateways(t *testing.T) (*meshtest.Mesh, *meshtest.Node) {
+	m := meshtest.NewGateways(t, 6)
 	for i, g := range m.Members()[:3] {
 		g.Stop()
 		g.Delay = time.Duration(30+20*i) * time.Millisecond
@@ -48,7 +48,7 @@ func connectedGateways(t *testing.T, m *meshtest.Mesh, n *meshtest.Node) (indexe
 // Slow: It simulates minutes of heartbeats among many gateways.
 func TestProviderIsHiredThroughAnyGateway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, p := sixGateways(t, 0)
+		m, p := sixGateways(t)
 		m.FundedClient()
 		for _, i := range []int{2, 0} {
 			time.Sleep(45 * time.Second)
@@ -73,7 +73,7 @@ func TestProviderIsHiredThroughAnyGateway(t *testing.T) {
 // Slow: It simulates a minute of heartbeats among many gateways.
 func TestProviderReplacesFailedUplinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, p := sixGateways(t, 0)
+		m, p := sixGateways(t)
 		m.FundedClient()
 		c := m.ClientOf(m.Members()[2])
 		for _, g := range m.Members()[3:] {
@@ -94,7 +94,7 @@ func TestProviderReplacesFailedUplinks(t *testing.T) {
 // Slow: It simulates the heartbeats of many gateways.
 func TestStandbyThatIsNoUplinkContinuesALease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := sixGateways(t, 0)
+		m, _ := sixGateways(t)
 		watcher := m.FundedClient()
 		time.Sleep(15 * time.Second)
 		r, supervisor := steps(30), m.Members()[3]
@@ -106,19 +106,6 @@ func TestStandbyThatIsNoUplinkContinuesALease(t *testing.T) {
 		want := []record.EntryType{record.TypeJob, record.TypeLease, record.TypeAdopt, record.TypeSettle}
 		if got := entriesOf(t, watcher, a.Job); !slices.Equal(got, want) {
 			t.Errorf("the job's entries are %v, want %v", got, want)
-		}
-	})
-}
-
-// Below LevelFailover, a gateway may run a release that receives no forwarded adverts.
-//
-// Slow: It simulates the heartbeats of many gateways.
-func TestProviderConnectsToAllGatewaysBeforeTheUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, p := sixGateways(t, record.LevelBase)
-		time.Sleep(45 * time.Second)
-		if got := connectedGateways(t, m, p); len(got) != 6 {
-			t.Errorf("the provider is connected to gateways %v, want all", got)
 		}
 	})
 }

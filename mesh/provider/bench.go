@@ -146,10 +146,8 @@ func (p *Provider) warnOfFloor(d *device) {
 	info, floor := d.info, d.policy.Least(d.price.demand)
 	// Do not warn until the device's speed is known. A benchmark may have to run first.
 	known := info.Simulated || d.bench.signed != nil || d.bench.tried || p.cfg.Gauge == 0
-	most, gold := p.cfg.Mesh.Params.Reserve, p.cfg.Mesh.Params.Reserve
-	if current := p.maxPriceLocked(); current > 0 {
-		most, gold = market.HighestFloor(current), market.HighestNewRate(record.Gold, current)
-	}
+	most := market.HighestFloor(p.maxPriceLocked())
+	gold := market.HighestNewRate(record.Gold, p.maxPriceLocked())
 	sellsGold := slices.Contains(d.policy.Sells(), record.Gold)
 	p.mu.Unlock()
 	rate := info.Rate(floor)

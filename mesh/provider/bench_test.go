@@ -205,8 +205,8 @@ func TestWarnsOfUnreachableFloor(t *testing.T) {
 		speed  uint32
 		logged string
 	}{
-		{120_000, 1000, ""}, {120_000, 2, "0.001000"}, {120_000, 2, ""}, {1000, 2, "0.001000"}, {999, 2, ""},
-		{1000, 2, "0.001000"}, {0, 0, ""},
+		{120_000, 1000, ""}, {120_000, 2, "0.000935"}, {120_000, 2, ""}, {935, 2, "0.000935"}, {100, 2, ""},
+		{935, 2, "0.000935"}, {0, 0, ""},
 	} {
 		logged.Reset()
 		p.devices[0].policy.Floor, p.devices[0].info.Speed = tc.floor, tc.speed

@@ -94,9 +94,9 @@ func (p *Provider) admit(job record.Signed[record.Job], now record.Millis) (refu
 }
 
 // taskMemoryLocked returns the largest memory limit of a job that the node bids for. A module cannot use more than 4
-// GiB, whatever its limit. Below record.LevelBilling, tenants expect a node to bid for every job.
+// GiB, whatever its limit.
 func (p *Provider) taskMemoryLocked() uint64 {
-	if p.maxPriceLocked() == 0 || p.cfg.Pool.GuestMemory() >= 4<<30 {
+	if p.cfg.Pool.GuestMemory() >= 4<<30 {
 		return math.MaxUint64
 	}
 	return p.cfg.Pool.GuestMemory()

@@ -104,7 +104,7 @@ func (p *Provider) beginLocked(
 	p.runs.Go(func() {
 		hasReceipt := p.runLease(ctx, l, do)
 		cancel(nil)
-		if hasReceipt && p.paysOnlyReceipts() {
+		if hasReceipt {
 			p.collector.AwaitSettlement(life, l)
 		}
 	})

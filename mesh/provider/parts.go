@@ -22,7 +22,6 @@ func (h partsHost) Lifetime() (context.Context, bool)         { return h.p.lifet
 func (h partsHost) Limits() policy.Limits                     { return h.p.limits() }
 func (h partsHost) OccupiedSlots() uint32                     { return h.p.occupiedSlots() }
 func (h partsHost) BusyTime(l *lease.Lease, ns uint64) uint64 { return h.p.busyTime(l, ns) }
-func (h partsHost) PaysOnlyReceipts() bool                    { return h.p.paysOnlyReceipts() }
 func (h partsHost) IsExact(on record.DeviceSet) bool          { return h.p.isExact(on) }
 func (h partsHost) SensorsOf(l *lease.Lease) telemetry.Totals { return h.p.sensorsOf(l) }
 func (h partsHost) Versions(l *lease.Lease) string            { return h.p.versions(l) }

@@ -33,12 +33,9 @@ func (s *priceState) confirm(gateway record.NodeID, ask record.Amount) {
 // interval of updates.
 const saveDemandEvery = 10 * 60_000
 
-// maxPriceLocked returns the mesh's maximum price, or zero if the mesh is below record.LevelBilling.
+// maxPriceLocked returns the mesh's maximum price. Until a gateway has answered, that is the price in the mesh file.
 func (p *Provider) maxPriceLocked() record.Amount {
-	if p.maxPrice == 0 && p.cfg.Mesh.FeatureLevel() >= record.LevelBilling { // No gateway has answered yet.
-		return p.cfg.Mesh.Params.Reserve
-	}
-	return p.maxPrice
+	return cmp.Or(p.maxPrice, p.cfg.Mesh.Params.Reserve)
 }
 
 // ownAskLocked returns the price that a device's policy sets now. A team ignores the policy's prices.
@@ -92,11 +89,4 @@ func (p *Provider) saveDemand(d *device, within record.Millis) {
 	if err := cmp.Or(err, os.WriteFile(p.demandFile(d), b, 0o600)); err != nil {
 		p.cfg.Log.Warn("cannot save the demand estimate", "err", err)
 	}
-}
-
-// paysOnlyReceipts reports whether the mesh is known to be at record.LevelBilling.
-func (p *Provider) paysOnlyReceipts() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.cfg.Mesh.FeatureLevel() >= record.LevelBilling || p.maxPrice > 0
 }

@@ -184,7 +184,7 @@ func New(c Config) (*Provider, error) {
 		Mesh: e.Mesh, HasUplinks: func() bool { return p.Uplinks() != nil }, Now: e.Now, Log: c.Log,
 	})
 	p.advertiser = advertiser.New(e, partsHost{p}, p.uplinks)
-	p.collector = collector.New(e, p.paysOnlyReceipts)
+	p.collector = collector.New(e)
 	p.executor = executor.New(e, partsHost{p},
 		executor.Config{Journal: j, Erasures: p.erasures, Classes: &p.classes, SaveEvery: c.SaveEvery})
 	p.recomputer = recompute.New(e, partsHost{p}, p.disputes, p.executor.Push)

@@ -10,6 +10,7 @@ import (
 	"idlemesh/mesh/provider/internal/envtest"
 	"idlemesh/mesh/provider/policy"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
 )
 
 // newTestProvider returns a provider with an on-disk blob store that behaves as if Run had been called.
@@ -20,7 +21,9 @@ func newTestProvider(t *testing.T, slots uint32) *Provider {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { blobs.Close() })
-	p, err := New(Config{Key: envtest.NewKey(t), Blobs: blobs, Policy: policy.Policy{Slots: slots}})
+	p, err := New(Config{
+		Key: envtest.NewKey(t), Blobs: blobs, Pool: sandbox.NewPool(sandbox.Config{}), Policy: policy.Policy{Slots: slots},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,8 +32,6 @@ type Recomputation struct {
 	// Reproduce asks the lease's own provider for a state instead of the outcome. It needs record.FeatureEvidence.
 	Reproduce *Reproduction `cbor:"6,keyasint,omitempty"`
 
-	// The remaining fields need a provider that supports record.LevelDelivery.
-
 	// FromCommitment and ToCommitment say that Resume and the trace's cut lie at commitments of the run.
 	FromCommitment bool `cbor:"7,keyasint,omitempty"`
 	ToCommitment   bool `cbor:"8,keyasint,omitempty"`

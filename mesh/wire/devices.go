@@ -19,7 +19,7 @@ type Device struct {
 // StateFailed is the Offer.State of a device that is withdrawn until it passes a health check.
 const StateFailed = "failed"
 
-// RefuseGPUs returns the error for a job that names its number of GPUs in a mesh below record.LevelDevices.
+// RefuseGPUs returns the error that a gateway of an earlier release gives if its mesh lacks record.Needs.GPUs.
 func RefuseGPUs() *Error {
 	return &Error{Code: Invalid, Text: "--gpus, and modules that select a device, need a mesh at feature level 3",
 		Next: "have the operator run meshctl mesh upgrade"}

@@ -9,7 +9,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An OpenDraw is a lease that was drawn for a check from record.LevelDelivery on, and has no verdict.
+// An OpenDraw is a lease that was drawn for a check, and has no verdict.
 type OpenDraw struct {
 	account.Draw
 	Job, Lease record.Ref

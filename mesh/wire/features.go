@@ -48,7 +48,7 @@ type FeatureAdvert struct {
 	// forwards the advert to the gateways that are not listed.
 	Uplinks []record.NodeID `cbor:"4,keyasint,omitempty"`
 	// More holds the adverts of the node's other devices, which have the Seq of the first. Only AdvertiseDevices
-	// carries them, and gateways forward them only at record.LevelDevices.
+	// carries them.
 	More []record.Signed[record.Advert] `cbor:"5,keyasint,omitempty"`
 }
 
@@ -57,8 +57,7 @@ type AdvertReply struct {
 	// Interval is how long the provider may wait before it renews an unchanged advert. As with Nomad's heartbeats, it
 	// grows with the number of providers, which bounds the gateway's load.
 	Interval record.Millis `cbor:"1,keyasint,omitempty"`
-	// MaxPrice is the mesh's maximum price in force, from which a provider derives its default floor. It is set only if
-	// both the mesh and the provider are at record.LevelBilling.
+	// MaxPrice is the mesh's maximum price in force, from which a provider derives its default floor.
 	MaxPrice record.Amount `cbor:"2,keyasint,omitempty"`
 }
 

@@ -19,9 +19,8 @@ type Solicitation struct {
 	Devices []record.DeviceSet `cbor:"3,keyasint,omitempty"`
 	// Screens says that the gateway discards the bids if the reply's Rules reject the job. It is sent only to a provider
 	// with record.FeatureRent, which came with the same release.
-	Screens bool `cbor:"4,keyasint,omitempty"`
-	// Size is sent only to a provider that supports record.LevelState.
-	Size TaskSize `cbor:"5,keyasint,omitzero"`
+	Screens bool     `cbor:"4,keyasint,omitempty"`
+	Size    TaskSize `cbor:"5,keyasint,omitzero"`
 }
 
 // A BidReply holds between one and N bids in response to a Solicitation.
@@ -74,9 +73,9 @@ type LeaseEvent struct {
 	// Before accompanies Saved for a job with standbys. It is the part of the snapshot's work that earlier leases did,
 	// which a gateway that has taken over the lease cannot know.
 	Before record.Work `cbor:"15,keyasint,omitempty"`
-	// Activity accompanies each heartbeat from record.LevelBilling on.
+	// Activity accompanies each heartbeat.
 	Activity *Activity `cbor:"20,keyasint,omitempty"`
-	// SavedWork may accompany Saved from record.LevelDelivery on.
+	// SavedWork may accompany Saved.
 	SavedWork *SavedWork `cbor:"21,keyasint,omitempty"`
 	// Renewal accompanies a Receipt that ends as record.Saved if the run goes on. The gateway must then write a lease
 	// with this bid and the same rate, and call Start with it.

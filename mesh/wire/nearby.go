@@ -96,7 +96,7 @@ func MeasureRTT(ctx context.Context, o Opener, id record.NodeID) (time.Duration,
 	return max(time.Since(begin), time.Microsecond), nil
 }
 
-// RefuseNearby returns the error for a job that lists its tenant's round trips in a mesh below record.LevelFailover.
+// RefuseNearby returns the error that a gateway of an earlier release gives if its mesh lacks record.Nearby.
 func RefuseNearby() *Error {
 	return &Error{Code: Invalid, Text: "--near me needs a mesh at feature level 2",
 		Next: "use --near with a gateway, or have the operator run meshctl mesh upgrade"}

@@ -131,7 +131,7 @@ var (
 	Identify       = RPC[Ack, IdentifyReply]{"identify", Gateway}
 )
 
-// RPCs for checking results. They are used only at record.LevelTrust.
+// RPCs for checking results.
 var (
 	// Recompute has a provider run a settled task again, as a checker or to answer a probe about its own lease.
 	Recompute = RPC[RecomputeRequest, Recomputed]{"recompute", Gateway}
@@ -141,7 +141,7 @@ var (
 	Opening = RPC[JudgeRequest, OpeningReply]{"opening", Keeper}
 	// Review asks another keeper for its verdict on an appeal.
 	Review = RPC[JudgeRequest, JudgeReply]{"review", Keeper}
-	// CheckJob has a gateway check a job's retained results at the tenant's expense. It needs record.LevelBilling.
+	// CheckJob has a gateway check a job's retained results at the tenant's expense.
 	CheckJob = RPC[CheckRequest, CheckProgress]{"check-job", Owner}
 	// UncheckedResults has a gateway count the results that it could not check.
 	UncheckedResults = RPC[Ack, UncheckedReply]{"unchecked-results", Anyone}
@@ -182,7 +182,7 @@ var (
 	// PreflightPool asks whether a pool, whose tasks must all start together, would be refused. It is separate from
 	// Preflight because a job's terms do not show that it is a pool.
 	PreflightPool = RPC[PreflightRequest, PreflightReply]{"preflight-pool", Anyone}
-	// Checkable is a gateway's decision whether a job's results could be checked. It needs record.LevelDelivery.
+	// Checkable is a gateway's decision whether a job's results could be checked.
 	Checkable = RPC[CheckableRequest, CheckableReply]{"checkable", Anyone}
 	// CheckLimit has a gateway say up to which size it can have a job's tasks checked.
 	CheckLimit = RPC[QuoteRequest, CheckLimitReply]{"check-limit", Anyone}

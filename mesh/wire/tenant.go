@@ -198,7 +198,7 @@ type TaskInfo struct {
 // A QuoteRequest asks which providers and prices a job with these terms would get, without submitting it.
 type QuoteRequest struct {
 	Terms record.Job `cbor:"1,keyasint"`
-	// Nearby is the field of the job's body. It requires record.LevelFailover, at which every gateway can decode it.
+	// Nearby is the field of the job's body.
 	Nearby *record.Nearby `cbor:"2,keyasint,omitempty"`
 }
 

@@ -92,28 +92,6 @@ func buildSource(t *testing.T, language, source string) ([]byte, error) {
 }
 
 // Slow: It runs the compiler of each language.
-func TestModuleAsksOnlyForTheTableThatItNeeds(t *testing.T) {
-	for _, c := range []struct {
-		language, command string
-		want              kernel.Version
-	}{
-		{"go", "op.Softmax{}.Command()", kernel.BaseVersion},
-		{"go", "kernel.Command{Params: kernel.Constant(2).Encode()}", kernel.BaseVersion},
-		{"go", "kernel.Command{Params: kernel.Constant(2).Params()}", 6},
-		{"go", "op.Im2col{}.Command()", 6},
-		{"c", "mesh_op_softmax(.rows = 1)", kernel.BaseVersion},
-		{"c", "mesh_op_im2col(.images = 1)", 6},
-		{"rust", "op::Softmax::default()", kernel.BaseVersion},
-		{"rust", "op::Im2col::default()", 6},
-	} {
-		wasm, err := buildSubmitting(t, c.language, c.command)
-		if got := kernel.RequestedVersion(wasm); err != nil || got != c.want {
-			t.Errorf("%s asks for version %d, want %d: %v", c.command, got, c.want, err)
-		}
-	}
-}
-
-// Slow: It runs the compiler of each language.
 func TestFunctionOfAnotherKindDoesNotCompile(t *testing.T) {
 	for _, c := range []struct{ language, command, want string }{
 		{"go", "op.Unary{Func: kernel.ReLU}.Command()", "as op.UnaryFunc value"},

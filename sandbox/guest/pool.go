@@ -81,7 +81,7 @@ func (p *Pool) AllReduce(numbers []byte) error {
 }
 
 // AllGather returns the messages of all ranks, joined in rank order. Together they may have MaxMessage bytes. The
-// result is valid until the next call. It needs a mesh at feature level 7.
+// result is valid until the next call.
 func (p *Pool) AllGather(message []byte) ([]byte, error) { return p.call(5, 0, message) }
 
 func (p *Pool) call(op byte, rank int, b []byte) ([]byte, error) {

@@ -19,8 +19,7 @@ const (
 )
 
 // HasDeviceRequests reports whether Device.MarkScratch and Device.AppendToOutput work in this task. The answer is the
-// same on every node that runs or checks the task. A module that calls it gets them if the mesh is at feature level 7
-// and the job has no transcript, and then runs only on nodes that have them.
+// same on every node that runs or checks the task. A module that calls it gets them if the job has no transcript.
 //
 // It is not a method of Device, because the linker may keep unused methods.
 func HasDeviceRequests() bool { return os.Getenv(RequestsVariable) != "" }

@@ -77,9 +77,6 @@ func start() (*session, error) {
 		os.Exit(2)
 	}
 	o.Kernels = guest.KernelVersion()
-	if err := o.CheckKernels(); err != nil {
-		return nil, err
-	}
 	guest.Progress(0, 0, "loading the model")
 	var files []*os.File
 	defer func() {
@@ -109,7 +106,7 @@ func start() (*session, error) {
 	s := &session{r, r.Options().Steps}
 	if !s.canSaveCheckpoint() {
 		fmt.Fprintln(os.Stderr, "finetune: warning: this run writes no checkpoint, "+
-			"because one of this size needs feature level 7 and a job without a transcript")
+			"because one of this size needs a job without a transcript")
 	}
 	return s, s.validate()
 }

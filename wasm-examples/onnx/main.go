@@ -18,7 +18,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
@@ -58,9 +57,6 @@ func step() (more bool) {
 	}
 	if err == nil {
 		more, err = current.advance()
-	}
-	if err != nil && guest.KernelVersion() < 6 && strings.Contains(err.Error(), "no kernel has number") {
-		err = fmt.Errorf("%w; PyTorch's operators need feature level 6, so ask the mesh's operator to upgrade", err)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "onnx:", err)

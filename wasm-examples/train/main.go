@@ -139,7 +139,6 @@ func (l *session) saveAll() error {
 // start creates a trainer, from the checkpoint input if there is one.
 func start(o trainer.Options) (*session, error) {
 	device := guest.Device{Math: o.Math}
-	guest.KernelVersion() // The call asks for version 6 of the kernels, in which the backward pass is exact on GPUs.
 	text, err := os.ReadFile("/in/text")
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input text=FILE", err)

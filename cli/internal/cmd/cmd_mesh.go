@@ -49,8 +49,6 @@ func (t commands) meshCommand() *cli.Command {
 				&cli.BoolFlag{Name: "invited-only", Usage: "Admit only members who join with an invitation"},
 				&cli.StringSliceFlag{Name: "parameter",
 					Usage: "Start with `KEY=VALUE` instead of a default of 'meshctl mesh parameters' (repeatable)"},
-				&cli.UintFlag{Name: "level", Value: uint(record.LatestLevel),
-					Usage: "Start at feature level `N`; a lower level admits members that run an older release"},
 			},
 			Description: "meshctl mesh init --team\nmeshctl mesh init --name home --addr 192.0.2.7:7117\n" +
 				"meshctl node run --gateway --keeper --provider",
@@ -87,10 +85,6 @@ func (t commands) meshInit(c *cli.Context) error {
 	name := c.String("name")
 	if name == "" || len(name) > 64 || term.Clean(name) != name {
 		return term.Usage("", "mesh init: --name: must be 1 to 64 characters")
-	}
-	level := c.Uint("level")
-	if level < uint(record.LevelBase) || level > uint(record.LatestLevel) {
-		return term.Usage("", "mesh init: --level: must be between %d and %d", record.LevelBase, record.LatestLevel)
 	}
 	addrs, err := firstAddresses(c)
 	if err != nil {
@@ -129,16 +123,13 @@ func (t commands) meshInit(c *cli.Context) error {
 	}
 	m := record.Mesh{
 		Name: name, Keepers: keepers, Quorum: uint8(c.Uint("quorum")), Gateways: keepers[:gateways],
-		Witnesses: witnesses, Mint: key.PublicKey(), Level: record.Level(level),
+		Witnesses: witnesses, Mint: key.PublicKey(), Level: record.LatestLevel,
 	}
-	if m.Params, err = initialParams(c, m.Level); err != nil {
+	if m.Params, err = initialParams(c); err != nil {
 		return err
 	}
 	if c.Bool("invited-only") {
 		m.Params.Access.InvitedOnly = true
-		if m.Level < record.LevelCommerce {
-			return term.Usage("", "mesh init: --invited-only needs --level %d or higher", record.LevelCommerce)
-		}
 	}
 	handover.Report(c.Context, "mesh", m)
 	if err := localnode.InitMesh(dir, host, m, m.Params.AllowSimulated); err != nil {

@@ -207,20 +207,17 @@ func fields(p paramsView) (out [][2]string, err error) {
 	return out, nil
 }
 
-// initialParams returns the parameters of a new mesh: the defaults of its level, changed by the flags of `mesh init`.
-func initialParams(c *cli.Context, level record.Level) (record.Params, error) {
-	p := record.ParamsAt(level)
+// initialParams returns the parameters of a new mesh: the defaults, changed by the flags of `mesh init`.
+func initialParams(c *cli.Context) (record.Params, error) {
+	p := record.ParamsAt(record.LatestLevel)
 	if c.Bool("team") {
-		if level < record.LevelTeam {
-			return p, term.Usage("", "mesh init: --team needs --level %d or higher", record.LevelTeam)
-		}
 		p = record.TeamParams()
 	}
 	p.AllowSimulated = c.Bool("simulated")
 	if err := setParams(&p, c.StringSlice("parameter")); err != nil {
 		return p, err
 	}
-	if err := account.CheckParams(p, level); err != nil {
+	if err := account.CheckParams(p, record.LatestLevel); err != nil {
 		return p, term.Usage("", "mesh init: --parameter: %v", err)
 	}
 	return p, nil

@@ -32,10 +32,6 @@ func (q prompter) advice(home string) (a *pricing.Advice) {
 		if err != nil {
 			return err
 		}
-		level, err := cl.Level(ctx)
-		if err != nil {
-			return err
-		}
 		var offers []wire.Offer
 		for n, err := range cl.Nodes(ctx) {
 			if err != nil {
@@ -52,7 +48,7 @@ func (q prompter) advice(home string) (a *pricing.Advice) {
 		}
 		b, _, err := q.t.measure(ctx, key, "auto", adviceBenchTime)
 		if err == nil {
-			a = new(pricing.Advise(b.Value.Speed(p), level, p, sold, offers))
+			a = new(pricing.Advise(b.Value.Speed(p), p, sold, offers))
 		}
 		return err
 	})

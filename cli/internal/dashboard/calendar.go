@@ -137,17 +137,13 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	if err != nil || market.Value == nil {
 		return nil, err
 	}
-	level, err := cl.Level(r.Context())
-	if err != nil {
-		return nil, err
-	}
 	tenants, err := ledgerview.TenantKeys(r.Context(), cl, p.saved.Tenants, *market.Value)
 	if err != nil {
 		return nil, err
 	}
 	paid := func(p policy.Policy) record.Amount {
 		p.Tenants = tenants
-		seller := earnings.Seller{Node: id, Device: offer.Device, Policy: p, Tiered: level >= record.LevelBilling}
+		seller := earnings.Seller{Node: id, Device: offer.Device, Policy: p}
 		return seller.Estimate(*market.Value, cl.Mesh().Value.Params, time.Now(), days).Total.Paid
 	}
 	return scaled([]bar{

@@ -67,7 +67,6 @@ type Reversal struct {
 // A Ledger is the part of a client.Client that the exchange uses. Its key must be the mint.
 type Ledger interface {
 	Append(context.Context, record.Entry) (uint64, error)
-	Level(context.Context) (record.Level, error)
 	ExchangeTerms(context.Context) (record.ExchangeTerms, error)
 	Withdrawals(ctx context.Context, from uint64) ([]client.Withdrawal, error)
 	Entries(context.Context, wire.QueryRequest) iter.Seq2[wire.OpenRow, error]
@@ -134,16 +133,12 @@ func (x *Exchange) deposit(ctx context.Context, d record.Deposit) error {
 // undone. If the chargeback needs the keepers' approval, reverse fails until they have given it.
 func (x *Exchange) reverse(ctx context.Context, payment string, o Order, r Reversal) error {
 	credits := record.Amount(mulDiv(uint64(o.Credits), min(r.Minor, o.Cost.Minor), o.Cost.Minor, false))
-	level, err := x.Ledger.Level(ctx)
-	if err != nil || credits == 0 {
-		return err
+	if credits == 0 {
+		return nil
 	}
-	back := record.Chargeback{From: o.Account, Amount: credits, External: r.ID}
-	if level >= record.LevelDelivery {
-		back.Purchase = payment
-	}
-	// The idempotency key includes the purchase, because the same reversal had another entry before an upgrade.
-	err = write(ctx, x.Ledger, r.ID+back.Purchase, record.Entry{Kind: record.TypeChargeback, Chargeback: &back})
+	back := record.Chargeback{From: o.Account, Amount: credits, External: r.ID, Purchase: payment}
+	// The idempotency key includes the purchase, because an earlier release may have recorded the reversal without it.
+	err := write(ctx, x.Ledger, r.ID+back.Purchase, record.Entry{Kind: record.TypeChargeback, Chargeback: &back})
 	switch {
 	case isRefusal(err, account.ErrNoPurchase) && r.Undone:
 		return nil

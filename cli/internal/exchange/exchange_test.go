@@ -356,10 +356,16 @@ func TestReversalWithoutARecordedPurchaseWaitsForTheKeepers(t *testing.T) {
 	for name, credit := range map[string]func(s *shop, link string){
 		"by hand": func(s *shop, link string) { s.grant(10, link[strings.LastIndex(link, "/")+1:]) },
 		"before the upgrade": func(s *shop, link string) {
-			s.ledger.level = record.LevelState
+			// An earlier release has credited the payment and charged a dispute back, without naming the purchase.
 			_, win := s.stripe.Reverse(link, 10, true)
-			must(0, s.CatchUp(s.ctx, time.Time{}))
-			s.ledger.level = record.LevelDelivery
+			id := link[strings.LastIndex(link, "/")+1:]
+			p := must(s.Provider.Payment(s.ctx, id))
+			s.ledger.level = record.LevelState
+			s.ledger.post(t, mint, record.Entry{Kind: record.TypeDeposit,
+				Deposit: &record.Deposit{To: p.Account, Amount: p.Credits, External: id, Purchased: true}})
+			s.ledger.post(t, mint, record.Entry{Kind: record.TypeChargeback,
+				Chargeback: &record.Chargeback{From: p.Account, Amount: p.Credits / 10, External: p.Reversals[0].ID}})
+			s.ledger.level = record.LatestLevel
 			win()
 		},
 	} {

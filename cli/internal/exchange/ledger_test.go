@@ -49,8 +49,6 @@ func (l *memLedger) Mesh() record.Mesh {
 		Keepers: []record.Member{{Key: keeper.PublicKey()}}, Quorum: 1}
 }
 
-func (l *memLedger) Level(context.Context) (record.Level, error) { return l.level, nil }
-
 func (l *memLedger) Balance(id account.ID) (account.Balance, error) { return l.balances[id], nil }
 func (l *memLedger) Deposited(external string) (bool, error)        { return l.used[external], nil }
 func (l *memLedger) Minted(uint32) (record.Amount, error)           { return 0, nil }

@@ -21,7 +21,7 @@ func (d *Options) trust() *record.Trust {
 	return d.Needs.Trust
 }
 
-// The lowest badge and grade require nothing, so they leave the job acceptable to a mesh at any feature level.
+// The lowest badge and grade require nothing.
 
 func setBadge(d *Options, s Setting) error {
 	b, err := record.ParseBadge(s.Text)

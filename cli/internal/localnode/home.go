@@ -126,10 +126,6 @@ func InitMesh(home string, host identity.Key, m record.Mesh, simulated bool) err
 	m.Level = cmp.Or(m.Level, record.LatestLevel)
 	m.Params, m.Created = cmp.Or(m.Params, record.ParamsAt(m.Level)), record.At(time.Now())
 	m.Params.AllowSimulated = simulated
-	// The mesh file omits the base level, so that releases without feature levels can read it.
-	if m.Level == record.LevelBase {
-		m.Level = 0
-	}
 	m.Quorum = cmp.Or(m.Quorum, uint8(len(m.Keepers)/2+1))
 	signed, err := record.Sign(host, m)
 	if err != nil {

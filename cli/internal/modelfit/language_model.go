@@ -2,12 +2,10 @@ package modelfit
 
 import (
 	"context"
-	"fmt"
 
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/serving/preflight"
 	"idlemesh/cli/internal/term"
-	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 )
@@ -15,10 +13,6 @@ import (
 // FitLanguageModel checks a language model before it is uploaded, and returns what its module would ignore. It fails if
 // the model is unsupported or too large for every node.
 func FitLanguageModel(ctx context.Context, cl *client.Client, r *client.Request) (warnings []string, _ error) {
-	err := preflight.CheckKernels(r, func() (kernel.Version, error) { return cl.KernelVersion(ctx, r.Module) })
-	if err != nil {
-		return nil, fmt.Errorf("submit: %w", err)
-	}
 	report, err := preflight.Examine(r)
 	if err != nil {
 		return nil, term.Usage("use complete files in the formats that docs/reference/models.md lists",

@@ -10,7 +10,6 @@ import (
 	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
 	"idlemesh/sandbox"
 )
@@ -134,9 +133,8 @@ const (
 func (d *onnxJob) reserveFileMemory() error {
 	if d.stateFiles > maxFileMemory {
 		size, limit := humanize.Sizes(d.stateFiles, maxFileMemory)
-		return term.Usage("leave out --transcript and --audit any, or ask the operator to run meshctl mesh upgrade",
-			"submit: the states and tensors take %s, but with a transcript or below feature level %d a task can save %s",
-			size, record.LevelState, limit)
+		return term.Usage("leave out --transcript and --audit any",
+			"submit: the states and tensors take %s, but with a transcript a task can save %s", size, limit)
 	}
 	d.raiseFileMemory(d.stateFiles)
 	return nil

@@ -108,7 +108,7 @@ func (d *onnxJob) estimateTensorService(open job.Opener) error {
 
 // fitTensorService sets the job's limits. Only the first messages are known, so the limits leave room for training.
 func (d *onnxJob) fitTensorService(ctx context.Context, cl *client.Client) error {
-	if err := d.checkDurability(ctx, cl); err != nil {
+	if err := d.checkDurability(); err != nil {
 		return err
 	}
 	needs := *d.tensorService
@@ -141,18 +141,12 @@ func (d *onnxJob) fitTensorService(ctx context.Context, cl *client.Client) error
 
 // checkDurability refuses a tensor service that cannot run as a durable service. The error has the code
 // message.NotDurable, on which the Python package falls back to a series of ordinary jobs.
-func (d *onnxJob) checkDurability(ctx context.Context, cl *client.Client) error {
+func (d *onnxJob) checkDurability() error {
 	if !d.Service {
 		return nil
 	}
-	level, err := cl.Level(ctx)
-	if err != nil {
-		return err
-	}
 	var reason string
 	switch {
-	case level < record.LevelTeam:
-		reason = fmt.Sprintf("the mesh is below feature level %d", record.LevelTeam)
 	case len(d.Secrets) > 0:
 		reason = "the job has secrets"
 	case d.Record || d.Audit == record.AuditAny:

@@ -598,7 +598,6 @@ type GemmGGUFBack struct {
 
 // Command encodes the kernel call.
 func (k GemmGGUFBack) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.GemmGGUFBack}
 	c.Dst = k.Dst
 	c.A = k.GradOut
@@ -632,7 +631,6 @@ type GemmAffine struct {
 
 // Command encodes the kernel call.
 func (k GemmAffine) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.GemmAffine}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -929,7 +927,6 @@ type RMSNormBackData struct {
 
 // Command encodes the kernel call.
 func (k RMSNormBackData) Command() kernel.Command {
-	kernel.RequireVersion7()
 	c := kernel.Command{Op: kernel.RMSNormBackData}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -1123,7 +1120,6 @@ type Expression struct {
 
 // Command encodes the kernel call.
 func (k Expression) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.Expression}
 	c.Dst = k.Dst
 	c.A = k.A
@@ -1619,7 +1615,6 @@ type AttentionSinks struct {
 
 // Command encodes the kernel call.
 func (k AttentionSinks) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.AttentionSinks}
 	c.Dst = k.Dst
 	c.A = k.Queries
@@ -1678,7 +1673,6 @@ type SDPA struct {
 
 // Command encodes the kernel call.
 func (k SDPA) Command() kernel.Command {
-	kernel.RequireVersion7()
 	c := kernel.Command{Op: kernel.SDPA}
 	c.Dst = k.Dst
 	c.A = k.Queries
@@ -1740,7 +1734,6 @@ type SDPABack struct {
 
 // Command encodes the kernel call.
 func (k SDPABack) Command() kernel.Command {
-	kernel.RequireVersion7()
 	c := kernel.Command{Op: kernel.SDPABack}
 	c.Dst = k.Dst
 	c.A = k.Queries
@@ -1787,7 +1780,6 @@ type Rotary struct {
 
 // Command encodes the kernel call.
 func (k Rotary) Command() kernel.Command {
-	kernel.RequireVersion7()
 	c := kernel.Command{Op: kernel.Rotary}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -2100,7 +2092,6 @@ type Im2col struct {
 
 // Command encodes the kernel call.
 func (k Im2col) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.Im2col}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -2139,7 +2130,6 @@ type Col2im struct {
 
 // Command encodes the kernel call.
 func (k Col2im) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.Col2im}
 	c.Dst = k.Dst
 	c.A = k.GradOut
@@ -2270,7 +2260,6 @@ type GroupBy struct {
 
 // Command encodes the kernel call.
 func (k GroupBy) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.GroupBy}
 	c.Dst = defaultType(k.Dst, kernel.I32)
 	c.C = k.SortedValues
@@ -2301,7 +2290,6 @@ type GemmGrouped struct {
 
 // Command encodes the kernel call.
 func (k GemmGrouped) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.GemmGrouped}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -2337,7 +2325,6 @@ type GemmExperts struct {
 
 // Command encodes the kernel call.
 func (k GemmExperts) Command() kernel.Command {
-	kernel.RequireVersion7()
 	c := kernel.Command{Op: kernel.GemmExperts}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -2370,7 +2357,6 @@ type CausalConv struct {
 
 // Command encodes the kernel call.
 func (k CausalConv) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.CausalConv}
 	c.Dst = k.Dst
 	c.A = k.X
@@ -2407,7 +2393,6 @@ type DeltaRule struct {
 
 // Command encodes the kernel call.
 func (k DeltaRule) Command() kernel.Command {
-	kernel.RequireVersion6()
 	c := kernel.Command{Op: kernel.DeltaRule}
 	c.Dst = k.Dst
 	c.A = k.QKV
@@ -2452,7 +2437,6 @@ type GemmRotated struct {
 
 // Command encodes the kernel call.
 func (k GemmRotated) Command() kernel.Command {
-	kernel.RequireVersion7()
 	c := kernel.Command{Op: kernel.GemmRotated}
 	c.Dst = k.Dst
 	c.A = k.A

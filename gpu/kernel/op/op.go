@@ -5,9 +5,8 @@
 //	relu := op.Unary{Dst: y, X: x, Rows: 1, Cols: n, Func: op.UnaryReLU}.Command()
 //	_, err := op.SubmitAll(device, relu)
 //
-// Where a kernel needs one element type, the builder gives it to an operand that has the default type, F32. A module
-// gets the oldest version of the kernel table that has the kernels of all builders that it uses. The device validates
-// commands when they are submitted. All functions are safe for concurrent use.
+// Where a kernel needs one element type, the builder gives it to an operand that has the default type, F32. The device
+// validates commands when they are submitted. All functions are safe for concurrent use.
 package op
 
 //go:generate go run ../internal/bindgen ../../..
@@ -25,9 +24,8 @@ func At(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }
 // Ints returns an I32 operand at the start of a buffer.
 func Ints(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b, Type: kernel.I32} }
 
-// MXFP4 returns the operand with the type MXFP4, and makes the module ask for a kernel table that has this type.
+// MXFP4 returns the operand with the type MXFP4.
 func MXFP4(o kernel.Operand) kernel.Operand {
-	kernel.RequireVersion7()
 	o.Type = kernel.MXFP4
 	return o
 }

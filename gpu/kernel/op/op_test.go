@@ -101,9 +101,6 @@ func TestMistakesAreRefusedAndExplained(t *testing.T) {
 			t.Errorf("got %q, want the device's message and %q", got, want)
 		}
 	}
-	if got := op.Explain("no kernel has number 144"); !strings.Contains(got, "(gemm_rotated needs version 7") {
-		t.Errorf("an unknown kernel gives %q", got)
-	}
 }
 
 func TestDefaultsOfOmittedFields(t *testing.T) {

@@ -105,8 +105,7 @@ func (m *Model) UseKernels(v kernel.Version) error {
 		return err
 	}
 	if m.hasMXFP4 && !v.HasType(kernel.MXFP4) {
-		return errors.New("MXFP4 weights need feature level 7; ask the mesh's operator to upgrade it, " +
-			"or use the file that `meshctl models add` converts the model to for this mesh")
+		return errors.New("MXFP4 weights need version 7 of the kernel table; pass guest.KernelVersion()")
 	}
 	return nil
 }

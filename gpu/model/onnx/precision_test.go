@@ -122,7 +122,7 @@ func TestQ80WeightMustMatchItsShape(t *testing.T) {
 func TestInt8NeedsTheLatestKernels(t *testing.T) {
 	target := onnx.Target{Kernels: 6, Precision: kernel.Int8Precision}
 	_, err := load(t, floatGraph("y = Neg x")).NewSessionFor(target, newDevice(t))
-	if err == nil || !strings.Contains(err.Error(), "feature level 7") {
+	if err == nil || !strings.Contains(err.Error(), "version 7") {
 		t.Errorf("error = %v", err)
 	}
 }

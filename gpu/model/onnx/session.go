@@ -24,7 +24,7 @@ var ErrNotFinite = machine.ErrNotFinite
 
 var (
 	errClosed     = errors.New("the session is closed")
-	errOldForInt8 = errors.New("int8 needs feature level 7; use float32, or ask the mesh's operator to upgrade")
+	errOldForInt8 = errors.New("int8 needs version 7 of the kernel table; set Kernels to guest.KernelVersion()")
 )
 
 // A Session is a model that is ready to run on one device.

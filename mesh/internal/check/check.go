@@ -92,17 +92,12 @@ type Cause string
 
 // These causes are shown by meshctl mesh status.
 const (
-	OptedOut  Cause = "opted-out"  // the job allows no checks
-	TooLarge  Cause = "too-large"  // no checker has the time or the memory
-	TraceFull Cause = "trace-full" // the task's external events have exceeded trace.Max
-	NoData    Cause = "no-data"    // the job's data was erased, has expired or cannot be read
-	Undecided Cause = "undecided"  // one checker contradicts the provider, without a proof
-)
-
-// These causes arise only below record.LevelDelivery, where a check does not wait.
-const (
-	Overloaded Cause = "overloaded"  // other checks have occupied the gateway
-	NoEvidence Cause = "no-evidence" // the provider has not supplied it
+	OptedOut   Cause = "opted-out"  // the job allows no checks
+	TooLarge   Cause = "too-large"  // no checker has the time or the memory
+	TraceFull  Cause = "trace-full" // the task's external events have exceeded trace.Max
+	NoData     Cause = "no-data"    // the job's data was erased, has expired or cannot be read
+	Undecided  Cause = "undecided"  // one checker contradicts the provider, without a proof
+	Overloaded Cause = "overloaded" // other checks have occupied the gateway
 )
 
 func rejected(result record.CheckResult, why string) Verdict {

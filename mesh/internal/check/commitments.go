@@ -3,7 +3,6 @@ package check
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"slices"
@@ -100,47 +99,6 @@ func DrawIntervals(list []Interval, random func(uint64) uint64) []int {
 	return slices.Compact(drawn)
 }
 
-// ErrTooLarge is returned for an interval that this node lacks the time, the memory or the disk to recompute.
-var ErrTooLarge = errors.New("the part is too large for the checker")
-
-// ExamineIntervals returns the verdict on the drawn intervals, and the number of intervals that it has examined.
-//
-// A provider could forge a state that is too large to examine. Such an interval therefore excuses a result only if it
-// is the first, or follows one that has passed. A bisection with random pivots finds that place.
-func ExamineIntervals(
-	drawn []int, random func(uint64) uint64, examine func(i int) (Verdict, error),
-) (_ Verdict, examined uint32, _ error) {
-	v := Verdict{Result: record.CheckPassed}
-	passed, tooLarge := -1, -1
-	var why error
-	for len(drawn) > 0 {
-		i := drawn[0]
-		drawn = drawn[1:]
-		got, err := examine(i)
-		switch {
-		case errors.Is(err, ErrTooLarge):
-			tooLarge, why = i, err
-		case err != nil:
-			return got, examined, err
-		case !got.Result.Accepts():
-			return got, examined + 1, nil
-		default:
-			v, passed = got, i
-			examined++
-		}
-		switch between := tooLarge - passed - 1; {
-		case tooLarge < 0:
-		case between == 0:
-			return Verdict{Result: record.CheckSkipped, Cause: TooLarge, Why: why.Error()}, examined, nil
-		case passed < 0: // If the module's steps are too large, the first interval shows that at once.
-			drawn = []int{0}
-		default:
-			drawn = []int{passed + 1 + int(random(uint64(between)))}
-		}
-	}
-	return v, examined, nil
-}
-
 // IntervalLimit is how long the recomputation of an interval may take. A state of 1 GiB gives intervals of 34 s, which
 // take two hours on a device that is 200 times as slow.
 const IntervalLimit = 6 * time.Hour
@@ -150,41 +108,6 @@ func MaxStateBlob(c trace.Commitment) uint64 {
 	const header, encodingShare = 32 << 20, 64
 	size := min(c.Size, math.MaxInt64/2)
 	return size + (size+c.Scratch)/encodingShare + header + snapshot.MaxStreams
-}
-
-// CheckInterval recomputes an interval from the state at its beginning. The provider has reproduced that state, or else
-// it is the snapshot from which the lease resumed. The results, the bill and the commitment at the end must all agree
-// with the claim. An error says nothing about the claim, and wraps ErrTooLarge unless ctx has ended.
-func (r *Runner) CheckInterval(ctx context.Context, run Run, c Claim, x Interval, state record.Blob) (Verdict, error) {
-	limited, cancel := context.WithTimeout(ctx, IntervalLimit)
-	defer cancel()
-	v, err := r.checkInterval(limited, run, c, x, state)
-	if err == nil && v.Result == record.CheckSkipped && v.Cause == TooLarge {
-		err = errors.New(v.Why)
-	}
-	if err != nil && ctx.Err() == nil {
-		return Verdict{}, fmt.Errorf("%w: %w", ErrTooLarge, err)
-	}
-	return v, err
-}
-
-func (r *Runner) checkInterval(ctx context.Context, run Run, c Claim, x Interval, state record.Blob) (Verdict, error) {
-	wrongState := rejected(record.CheckUnproven, WhyWrongState)
-	if !x.IsFirst() {
-		if opens, err := r.Opens(ctx, state, x.From); err != nil || !opens {
-			return wrongState, err
-		}
-	}
-	part := c.IntervalPart(run.Recomputation, x, state)
-	run.Recomputation, run.Limit = part.Task, IntervalLimit
-	got, err := r.Recompute(ctx, run)
-	if err != nil {
-		return Verdict{}, err
-	}
-	if v := part.Judge(got); v.Why != WhyWrongState {
-		return v, nil
-	}
-	return wrongState, nil
 }
 
 // lastInterval returns the claim without the work and the sleep before the given interval.

@@ -1,7 +1,6 @@
 package check_test
 
 import (
-	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
@@ -55,13 +54,25 @@ func (b *bench) reproduce(f *finishedTask, x check.Interval) record.Blob {
 	return state
 }
 
+// checkInterval recomputes an interval as a gateway does. A state that is not the committed one leaves it unproven.
 func (b *bench) checkInterval(f *finishedTask, x check.Interval, state record.Blob) check.Verdict {
 	b.Helper()
-	v, err := b.checker.CheckInterval(b.Context(), f.run, f.claim, x, state)
+	if !x.IsFirst() {
+		opens, err := b.checker.Opens(b.Context(), state, x.From)
+		if err != nil {
+			b.Fatal(err)
+		}
+		if !opens {
+			return check.Verdict{Result: record.CheckUnproven, Why: check.WhyWrongState}
+		}
+	}
+	part, run := f.claim.IntervalPart(f.run.Recomputation, x, state), f.run
+	run.Recomputation, run.Limit = part.Task, check.IntervalLimit
+	got, err := b.checker.Recompute(b.Context(), run)
 	if err != nil {
 		b.Fatal(err)
 	}
-	return v
+	return part.Judge(got)
 }
 
 // failedIntervals returns the indexes of the intervals that fail their checks. All others must pass.
@@ -196,13 +207,13 @@ func TestForgedStateExcusesNothing(t *testing.T) {
 			func(s *snapshot.State) { s.Streams = append(s.Streams, snapshot.Stream{Size: 1 << 60}) }, kept, unproven,
 		},
 		"an unknown stream": {
-			func(s *snapshot.State) { s.Streams = append(s.Streams, snapshot.Stream{Name: "x"}) }, kept, unproven,
+			func(s *snapshot.State) { s.Streams = append(s.Streams, snapshot.Stream{Name: "x"}) }, kept, failed,
 		},
 		"a log line":     {func(s *snapshot.State) { s.Log = []snapshot.Line{{Text: "x"}} }, kept, unproven},
 		"no trace":       {func(s *snapshot.State) { s.Trace = nil }, kept, unproven},
 		"another weight": {same, func(b []byte) []byte { b[len(b)-1]++; return b }, unproven},
 		"a truncation":   {same, func(b []byte) []byte { return b[:len(b)-1] }, unproven},
-		"trailing data":  {same, func(b []byte) []byte { return append(b, 0) }, unproven},
+		"trailing data":  {same, func(b []byte) []byte { return append(b, 0) }, failed},
 	} {
 		if v := b.checkInterval(f, x, b.rewrite(state, tc.change, tc.rest)); v.Result != tc.want {
 			t.Errorf("%s: %+v, want %v", name, v, tc.want)
@@ -229,37 +240,6 @@ func TestEveryIntervalIsDrawnOftenEnough(t *testing.T) {
 			least := max(1/float64(len(bills)-1), float64(bills[i])/float64(max(total, 1)))
 			if n/draws < least-0.01 || i == len(bills)-1 && n != draws {
 				t.Errorf("interval %d of %v is drawn with the probability %.3f", i, bills, n/draws)
-			}
-		}
-	}
-}
-
-// In a pattern, an interval passes (.), fails (x) or is too large (L).
-func TestTooLargeAnIntervalExcusesOnlyAfterOneThatPassed(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2))
-	for pattern, want := range map[string]record.CheckResult{
-		"..........": record.CheckPassed,
-		".........x": record.CheckFailed,
-		"LLLLLLLLLL": record.CheckSkipped,
-		"....LLLLLL": record.CheckSkipped,
-		".........L": record.CheckSkipped,
-		"xLLLLLLLLL": record.CheckFailed,
-		"...xLLLLLL": record.CheckFailed,
-		"........xL": record.CheckFailed,
-	} {
-		for range 100 {
-			drawn := check.DrawIntervals(make([]check.Interval, len(pattern)), rng.Uint64N)
-			v, _, err := check.ExamineIntervals(drawn, rng.Uint64N, func(i int) (check.Verdict, error) {
-				switch pattern[i] {
-				case 'L':
-					return check.Verdict{}, fmt.Errorf("%w: out of memory", check.ErrTooLarge)
-				case 'x':
-					return check.Verdict{Result: record.CheckFailed}, nil
-				}
-				return check.Verdict{Result: record.CheckPassed}, nil
-			})
-			if err != nil || v.Result != want {
-				t.Fatalf("%s, with %v drawn: %+v, %v", pattern, drawn, v, err)
 			}
 		}
 	}

@@ -136,8 +136,7 @@ func (d *Detector) peerLocked(id record.NodeID) *peer {
 	return d.peers[id]
 }
 
-// greet checks a gateway that is not in the gossip, and invites it to join. This forms the group, heals partitions, and
-// covers gateways whose release does not gossip.
+// greet checks a gateway that is not in the gossip, and invites it to join. This forms the group and heals partitions.
 func (d *Detector) greet(ctx context.Context, list *memberlist.Memberlist, id record.NodeID) {
 	short, cancel := context.WithTimeout(ctx, d.cfg.Picker.Timeout(id))
 	defer cancel()
@@ -151,7 +150,7 @@ func (d *Detector) greet(ctx context.Context, list *memberlist.Memberlist, id re
 		d.cfg.Report(id, err == nil && rep.Ready)
 	}
 	d.mu.Unlock()
-	if err == nil && rep.Supports > record.LevelBase {
+	if err == nil {
 		_, _ = list.Join([]string{addrOf(id).String()}) // The next greeting tries again.
 	}
 	delay.Sleep(ctx, probeInterval)

@@ -52,9 +52,6 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	return nil
 }
 
-// Posted returns the highest voucher number in the log for a live lease.
-func (s *State) Posted(lease record.Ref) uint32 { return s.vouchers[lease] }
-
 // applyVoucher updates the cumulative amount owed for a lease. A voucher is accepted even if a Cut entry has already
 // ended the lease. The ledger rejects vouchers for ended leases, so a late voucher was written before the Cut and
 // merely arrived out of order.

@@ -82,10 +82,3 @@ func ExcuseRate(constrained, otherRelease bool) uint32 {
 	}
 	return 0
 }
-
-// A provider that withholds the state for a check is refunded but not fined. It gets no tasks for WithholdingSuspension
-// if it does so again within LapseMemory, which outweighs what it has saved on results that are no longer retained.
-const (
-	LapseMemory           record.Millis = 60 * 86_400_000
-	WithholdingSuspension record.Millis = 14 * 86_400_000
-)

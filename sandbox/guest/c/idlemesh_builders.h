@@ -496,7 +496,6 @@ typedef struct {
 
 #define mesh_op_gemm_gguf_back(...) mesh_gemm_gguf_back_command((mesh_gemm_gguf_back_args){__VA_ARGS__})
 static inline mesh_command mesh_gemm_gguf_back_command(mesh_gemm_gguf_back_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_GEMM_GGUF_BACK};
   c.dst = k.dst;
   c.a = k.grad_out;
@@ -522,7 +521,6 @@ typedef struct {
 
 #define mesh_op_gemm_affine(...) mesh_gemm_affine_command((mesh_gemm_affine_args){__VA_ARGS__})
 static inline mesh_command mesh_gemm_affine_command(mesh_gemm_affine_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_GEMM_AFFINE};
   c.dst = k.dst;
   c.a = k.x;
@@ -763,7 +761,6 @@ typedef struct {
 
 #define mesh_op_rmsnorm_back_data(...) mesh_rmsnorm_back_data_command((mesh_rmsnorm_back_data_args){__VA_ARGS__})
 static inline mesh_command mesh_rmsnorm_back_data_command(mesh_rmsnorm_back_data_args k) {
-  mesh_require_version7();
   mesh_command c = {.op = MESH_RMSNORM_BACK_DATA};
   c.dst = k.dst;
   c.a = k.x;
@@ -919,7 +916,6 @@ typedef struct {
 
 #define mesh_op_expression(...) mesh_expression_command((mesh_expression_args){__VA_ARGS__})
 static inline mesh_command mesh_expression_command(mesh_expression_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_EXPRESSION};
   c.dst = k.dst;
   c.a = k.a;
@@ -1323,7 +1319,6 @@ typedef struct {
 
 #define mesh_op_attention_sinks(...) mesh_attention_sinks_command((mesh_attention_sinks_args){__VA_ARGS__})
 static inline mesh_command mesh_attention_sinks_command(mesh_attention_sinks_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_ATTENTION_SINKS};
   c.dst = k.dst;
   c.a = k.queries;
@@ -1370,7 +1365,6 @@ typedef struct {
 
 #define mesh_op_sdpa(...) mesh_sdpa_command((mesh_sdpa_args){__VA_ARGS__})
 static inline mesh_command mesh_sdpa_command(mesh_sdpa_args k) {
-  mesh_require_version7();
   mesh_command c = {.op = MESH_SDPA};
   c.dst = k.dst;
   c.a = k.queries;
@@ -1424,7 +1418,6 @@ typedef struct {
 
 #define mesh_op_sdpa_back(...) mesh_sdpa_back_command((mesh_sdpa_back_args){__VA_ARGS__})
 static inline mesh_command mesh_sdpa_back_command(mesh_sdpa_back_args k) {
-  mesh_require_version7();
   mesh_command c = {.op = MESH_SDPA_BACK};
   c.dst = k.dst;
   c.a = k.queries;
@@ -1465,7 +1458,6 @@ typedef struct {
 
 #define mesh_op_rotary(...) mesh_rotary_command((mesh_rotary_args){__VA_ARGS__})
 static inline mesh_command mesh_rotary_command(mesh_rotary_args k) {
-  mesh_require_version7();
   mesh_command c = {.op = MESH_ROTARY};
   c.dst = k.dst;
   c.a = k.x;
@@ -1724,7 +1716,6 @@ typedef struct {
 
 #define mesh_op_im2col(...) mesh_im2col_command((mesh_im2col_args){__VA_ARGS__})
 static inline mesh_command mesh_im2col_command(mesh_im2col_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_IM2COL};
   c.dst = k.dst;
   c.a = k.x;
@@ -1759,7 +1750,6 @@ typedef struct {
 
 #define mesh_op_col2im(...) mesh_col2im_command((mesh_col2im_args){__VA_ARGS__})
 static inline mesh_command mesh_col2im_command(mesh_col2im_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_COL2IM};
   c.dst = k.dst;
   c.a = k.grad_out;
@@ -1870,7 +1860,6 @@ typedef struct {
 
 #define mesh_op_group_by(...) mesh_group_by_command((mesh_group_by_args){__VA_ARGS__})
 static inline mesh_command mesh_group_by_command(mesh_group_by_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_GROUP_BY};
   c.dst = mesh__default_type(k.dst, MESH_TYPE_I32);
   c.c = k.sorted_values;
@@ -1895,7 +1884,6 @@ typedef struct {
 
 #define mesh_op_gemm_grouped(...) mesh_gemm_grouped_command((mesh_gemm_grouped_args){__VA_ARGS__})
 static inline mesh_command mesh_gemm_grouped_command(mesh_gemm_grouped_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_GEMM_GROUPED};
   c.dst = k.dst;
   c.a = k.x;
@@ -1923,7 +1911,6 @@ typedef struct {
 
 #define mesh_op_gemm_experts(...) mesh_gemm_experts_command((mesh_gemm_experts_args){__VA_ARGS__})
 static inline mesh_command mesh_gemm_experts_command(mesh_gemm_experts_args k) {
-  mesh_require_version7();
   mesh_command c = {.op = MESH_GEMM_EXPERTS};
   c.dst = k.dst;
   c.a = k.x;
@@ -1950,7 +1937,6 @@ typedef struct {
 
 #define mesh_op_causal_conv(...) mesh_causal_conv_command((mesh_causal_conv_args){__VA_ARGS__})
 static inline mesh_command mesh_causal_conv_command(mesh_causal_conv_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_CAUSAL_CONV};
   c.dst = k.dst;
   c.a = k.x;
@@ -1977,7 +1963,6 @@ typedef struct {
 
 #define mesh_op_delta_rule(...) mesh_delta_rule_command((mesh_delta_rule_args){__VA_ARGS__})
 static inline mesh_command mesh_delta_rule_command(mesh_delta_rule_args k) {
-  mesh_require_version6();
   mesh_command c = {.op = MESH_DELTA_RULE};
   c.dst = k.dst;
   c.a = k.qkv;
@@ -2010,7 +1995,6 @@ typedef struct {
 
 #define mesh_op_gemm_rotated(...) mesh_gemm_rotated_command((mesh_gemm_rotated_args){__VA_ARGS__})
 static inline mesh_command mesh_gemm_rotated_command(mesh_gemm_rotated_args k) {
-  mesh_require_version7();
   mesh_command c = {.op = MESH_GEMM_ROTATED};
   c.dst = k.dst;
   c.a = k.a;

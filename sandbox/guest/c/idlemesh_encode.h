@@ -1,17 +1,8 @@
-// This part of idlemesh.h has the operand types, the versions of the kernel table, and the builders' helpers.
+// This part of idlemesh.h has the operand types and the builders' helpers.
 
-// mesh_require_version6 makes the module ask for at least version 6 of the kernel table. It does nothing at run time,
-// but links a marker into the module. The builders call it for the kernels that need it.
-static inline void mesh_require_version6(void) {
-  const char *volatile marker = "MESH_KERNELS:needs=6";
-  (void)marker;
-}
-
-// mesh_require_version7 is like mesh_require_version6, for version 7.
-static inline void mesh_require_version7(void) {
-  const char *volatile marker = "MESH_KERNELS:needs=7";
-  (void)marker;
-}
+// These two functions do nothing, because every new job has both versions of the kernel table.
+static inline void mesh_require_version6(void) {}
+static inline void mesh_require_version7(void) {}
 
 // mesh_typed returns the operand with an element type, such as MESH_TYPE_BF16.
 static inline mesh_operand mesh_typed(mesh_operand o, uint8_t type) {
@@ -19,9 +10,8 @@ static inline mesh_operand mesh_typed(mesh_operand o, uint8_t type) {
   return o;
 }
 
-// mesh_mxfp4 returns the operand with the type MXFP4, and makes the module ask for a kernel table that has this type.
+// mesh_mxfp4 returns the operand with the type MXFP4.
 static inline mesh_operand mesh_mxfp4(mesh_operand o) {
-  mesh_require_version7();
   return mesh_typed(o, MESH_TYPE_MXFP4);
 }
 

@@ -333,7 +333,7 @@ func (tr *tracer) voucher(
 	v, r := s.Voucher, s.Receipt.Value
 	due := account.PaymentTerms{Rate: lease.Value.Rate, Reserve: math.MaxUint64}.Settlement(level, r, posted)
 	// A provider that settles without its gateway has only a voucher from the run, which may pay less.
-	redeemed := s.Redeemed() && level >= record.LevelBilling
+	redeemed := account.PaysWithVoucherOfRun(level, s)
 	// A payment below the amount due is valid if the lease ran out of credits. The lease's initial reserve is only a
 	// lower bound on those credits, because of top-ups.
 	capped := v.Value.Amount < due && (v.Value.Amount >= lease.Value.Reserve || redeemed)

@@ -115,14 +115,9 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 		if err != nil || !c.IsSet("policy") {
 			return err
 		}
-		level, err := cl.Level(ctx)
-		if err != nil {
-			return err
-		}
 		if seller.Policy.Tenants, err = ledgerview.TenantKeys(ctx, cl, seller.Policy.Tenants, all); err != nil {
 			return err
 		}
-		seller.Tiered = level >= record.LevelBilling
 		if seller.Device, err = deviceOf(ctx, cl, node, own); err == nil {
 			v.WithPolicy = new(seller.Estimate(all, cl.Mesh().Value.Params, now, days))
 		}

@@ -15,7 +15,6 @@ import (
 	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/internal/serving/catalogue"
 	"idlemesh/cli/internal/term"
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -226,8 +225,7 @@ func (t Commands) describeLanguageModel(
 	if o.pooling != "" || o.memory != 0 {
 		return e, term.Usage("", "models add: --pooling and --memory do not apply to a language model")
 	}
-	version := func() kernel.Version { return t.kernelVersion(c, cat.Home) }
-	path, err = cat.ConvertFor(c.Context, path, o.mix, version, progress)
+	path, err = cat.Convert(c.Context, path, o.mix, progress)
 	if err != nil && !errors.Is(err, gguf.ErrFormat) && !errors.Is(err, fs.ErrNotExist) {
 		return e, fmt.Errorf("models add: %s: %w", source, err)
 	}

@@ -62,22 +62,25 @@ func TestReplay(t *testing.T) {
 		sale(me, monday.Add(time.Hour)), sale(rival, monday.Add(12*time.Hour)),
 		sale(rival, monday.Add(12*time.Hour+time.Minute)),
 	}
+	for i := range mesh {
+		mesh[i].Terms.Tier = record.Bronze // Asks have no markup in this tier.
+	}
 	for text, want := range map[string]record.Amount{
 		// With this minimum price, the seller undercuts its rival and wins the first sale, at the rival's price. It
 		// misses the second sale because it is still busy.
 		`floor: "0.10"`:                         150_000 + 100_000,
 		`floor: "0.25"`:                         150_000,
 		`floor: "0.31"`:                         0,
-		`tiers: [bronze]`:                       0,
+		`tiers: [gold]`:                         0,
 		`price: {electricity: "1", watts: 250}`: 150_000,
 		`price: {ceiling: "0.40"}`:              250_000, // idle hours have lowered the dynamic price to the floor
 		`{floor: 0, windows: [{days: mon, from: "08:00", until: "18:00"}]}`: 100_000,
 		`{floor: 0, windows: [{days: mon, from: "08:00", until: "12:20"}]}`: 0,
-		// Below record.LevelBilling, no floor means 0.
+		// The default floor is below the rival's ask.
 		`windows: [{days: mon, from: "08:00", until: "18:00"}]`: 100_000,
 	} {
 		p, err := policy.Parse([]byte(text))
-		if got := sales.Total(Seller{me, device, p, false}.Replay(mesh, record.DefaultParams())).Paid; got != want ||
+		if got := sales.Total(Seller{me, device, p}.Replay(mesh, record.DefaultParams())).Paid; got != want ||
 			err != nil {
 			t.Errorf("%s: %v, %v; want %v", text, got, err, want)
 		}
@@ -94,7 +97,7 @@ func TestReplayPricesEachSaleInItsTier(t *testing.T) {
 		`floor: "0.25"`: 0, // The ask for gold is above the 0.30 that the seller was paid.
 	} {
 		p, err := policy.Parse([]byte(text))
-		got := sales.Total(Seller{me, device, p, true}.Replay(mesh, record.DefaultParams())).Paid
+		got := sales.Total(Seller{me, device, p}.Replay(mesh, record.DefaultParams())).Paid
 		if got != want || err != nil {
 			t.Errorf("%s: %v, %v; want %v", text, got, err, want)
 		}

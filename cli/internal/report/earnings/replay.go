@@ -18,8 +18,6 @@ type Seller struct {
 	Node   record.NodeID
 	Device record.Device
 	Policy policy.Policy
-	// Tiered selects the prices of record.LevelBilling, which depend on the tier and have a default floor.
-	Tiered bool
 }
 
 // An Estimate holds what a Seller would have earned, and the forecast that would follow.
@@ -47,7 +45,7 @@ func (s Seller) Estimate(mesh []sales.Sale, p record.Params, now time.Time, days
 func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	var demand policy.Demand
 	var busyTo record.Millis
-	s.Policy.Slots, s.Policy.DefaultFloor = 1, s.Policy.DefaultFloor && s.Tiered
+	s.Policy.Slots = 1
 	for _, sale := range slices.SortedStableFunc(slices.Values(mesh), func(a, b sales.Sale) int {
 		return cmp.Compare(a.From, b.From)
 	}) {
@@ -86,7 +84,7 @@ func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 }
 
 func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.Sale, bool) {
-	now, t := sale.From, market.Task{Job: sale.Job, Terms: *sale.Terms, Work: sale.Work, Tiered: s.Tiered}
+	now, t := sale.From, market.Task{Job: sale.Job, Terms: *sale.Terms, Work: sale.Work, Tiered: true}
 	// Remove the job's reliability and budget limits. The original sale satisfied them, so the seller is assumed to
 	// satisfy them too.
 	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64
@@ -97,12 +95,8 @@ func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.
 		return sale, false
 	}
 	if sale.Node == s.Node { // in a second-price auction the winner's ask does not affect its price
-		rate := sale.Device.Rate(ask)
 		sale.Ask = ask
-		if s.Tiered {
-			rate = t.Terms.Tier.Markup(rate)
-		}
-		return sale, rate <= sale.Rate
+		return sale, t.Terms.Tier.Markup(sale.Device.Rate(ask)) <= sale.Rate
 	}
 	both := map[record.NodeID]market.Candidate{
 		me.ID: me, sale.Node: {ID: sale.Node, Advert: record.Advert{Device: sale.Device, Ask: sale.Ask}},

@@ -24,7 +24,7 @@ type CheckView struct {
 	Fault    uint64         `json:"kernel_call,omitempty"` // the first wrong kernel call
 	Rounds   uint32         `json:"rounds,omitempty"`
 	Parts    uint32         `json:"parts,omitempty"` // how many were examined, unless the whole task was
-	// Deadline is when a pending check ends at the latest. It is zero below record.LevelDelivery.
+	// Deadline is when a pending check ends at the latest.
 	Deadline term.Stamp `json:"deadline,omitzero"`
 }
 

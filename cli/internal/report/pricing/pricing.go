@@ -31,14 +31,11 @@ type Advice struct {
 
 // Advise suggests a floor for a device that joins the given offers. The auction pays the winner the next-best price, so
 // a low floor costs little, and the suggestion is the price that nine tenths of the recent payments exceeded. Without
-// sales, it is the default floor: half the reserve price, less the discount of bronze work at the levels that have one.
-func Advise(speed uint32, level record.Level, p record.Params, sold []sales.Sale, offers []wire.Offer) Advice {
+// sales, it is the default floor: half the reserve price, less the discount of bronze work.
+func Advise(speed uint32, p record.Params, sold []sales.Sale, offers []wire.Offer) Advice {
 	sum := sales.Total(slices.Clone(sold))
 	if sum.Leases == 0 {
-		sum.Low = p.Reserve / 2
-		if level >= record.LevelBilling {
-			sum.Low = record.Bronze.Discount(sum.Low)
-		}
+		sum.Low = record.Bronze.Discount(p.Reserve / 2)
 		sum.Median = sum.Low
 	}
 	supply := uint64(max(speed, 1))
@@ -50,10 +47,7 @@ func Advise(speed uint32, level record.Level, p record.Params, sold []sales.Sale
 	net := func(a record.Amount) record.Amount {
 		return record.Amount(record.MulDiv(uint64(a), 1e6-uint64(p.Fee), 1e6))
 	}
-	highest := p.Reserve
-	if level >= record.LevelBilling {
-		highest = market.HighestFloor(p.Reserve)
-	}
+	highest := market.HighestFloor(p.Reserve)
 	a := Advice{Floor: PerDeviceHour(min(sum.Low, highest), speed), Highest: PerDeviceHour(highest, speed),
 		Busy: net(24 * PerDeviceHour(min(sum.Median, p.Reserve), speed)), Sales: sum.Leases}
 	a.Expected = min(a.Busy, net(record.Amount(record.MulDiv(uint64(sum.Paid), uint64(max(speed, 1)), Days*supply))))

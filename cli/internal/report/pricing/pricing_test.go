@@ -22,27 +22,27 @@ func TestAdvise(t *testing.T) {
 		offers []wire.Offer
 		want   Advice
 	}{
-		"a new mesh": {nil, nil, Advice{125_000, 250_000, 0, 2_700_000, 0}},
+		"a new mesh": {nil, nil, Advice{81_250, 233_750, 0, 1_755_000, 0}},
 		"a quarter of the supply": {
-			sold, []wire.Offer{rival, paused, expensive}, Advice{50_000, 250_000, 900_000, 3_240_000, 2},
+			sold, []wire.Offer{rival, paused, expensive}, Advice{50_000, 233_750, 900_000, 3_240_000, 2},
 		},
-		"more work than it can do": {sold, nil, Advice{50_000, 250_000, 3_240_000, 3_240_000, 2}},
+		"more work than it can do": {sold, nil, Advice{50_000, 233_750, 3_240_000, 3_240_000, 2}},
 	} {
-		if got := Advise(500, record.LevelCommerce, p, tc.sold, tc.offers); got != tc.want {
+		if got := Advise(500, p, tc.sold, tc.offers); got != tc.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
 		}
 	}
 }
 
 func TestAdviceInANewMeshIsTheDefaultFloor(t *testing.T) {
-	if got := Advise(1000, record.LevelBilling, record.DefaultParams(), nil, nil).Floor; got != 162_500 {
+	if got := Advise(1000, record.DefaultParams(), nil, nil).Floor; got != 162_500 {
 		t.Errorf("the suggested floor is %v, want 65 %% of half the maximum", got)
 	}
 }
 
 func TestSetupNodeAndDocsAgreeOnTheHighestFloor(t *testing.T) {
 	p := record.DefaultParams()
-	o := wire.Offer{Device: record.Device{Speed: 1000}, Ask: Advise(1000, record.LevelBilling, p, nil, nil).Highest}
+	o := wire.Offer{Device: record.Device{Speed: 1000}, Ask: Advise(1000, p, nil, nil).Highest}
 	doc, err := os.ReadFile("../../../../docs/reference/prices.md")
 	if !strings.Contains(string(doc), humanize.Credits(o.Ask)) {
 		t.Errorf("prices.md does not name %v: %v", o.Ask, err)

@@ -15,18 +15,16 @@ const quoteTimeout = 2 * time.Second
 
 // A Tariff says what a request would pay now, per hour of reference-GPU work. The zero value knows only the asks.
 type Tariff struct {
-	tier record.Tier // zero if prices do not depend on the tier
+	tier record.Tier
 	// Clearing is the price that an auction would give. It is zero if no node could run the request.
 	Clearing record.Amount
 }
 
-// Quote asks the mesh for a request's tariff. Lists can do without one, so a failure gives the zero value.
+// Quote asks the mesh for a request's tariff. Lists can do without one, so a failure leaves Clearing zero.
 func Quote(ctx context.Context, cl *client.Client, r client.Request) (t Tariff) {
 	ctx, cancel := context.WithTimeout(ctx, quoteTimeout)
 	defer cancel()
-	if level, err := cl.Level(ctx); err == nil && level >= record.LevelBilling {
-		t.tier = r.Tier
-	}
+	t.tier = r.Tier
 	for _, err := range cl.Nodes(ctx) { // A gateway that has no advert yet would delay its quote.
 		if err == nil {
 			q, _ := cl.Quote(ctx, r)

@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"strings"
 
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/huggingface"
 	"idlemesh/gpu/model/llm"
@@ -22,15 +21,6 @@ import (
 // model. That is the source itself if it needs no conversion. Otherwise the file is written under Downloads, in a
 // directory named after its hash, so that it never replaces the file of a model that is being served.
 func (c Catalogue) Convert(ctx context.Context, source string, mix gguf.Mix, progress Progress) (string, error) {
-	return c.ConvertFor(ctx, source, mix, func() kernel.Version { return kernel.LatestVersion }, progress)
-}
-
-// ConvertFor returns the path of a GGUF file with the given mix, as Convert does, for a mesh that may have an earlier
-// version of the kernel table. It expands MXFP4 tensors if that version lacks the type, and calls version only for a
-// model that has such tensors.
-func (c Catalogue) ConvertFor(
-	ctx context.Context, source string, mix gguf.Mix, version func() kernel.Version, progress Progress,
-) (string, error) {
 	source, err := filepath.Abs(source)
 	if err != nil {
 		return "", err
@@ -46,21 +36,14 @@ func (c Catalogue) ConvertFor(
 		read = files.readDirectory
 	}
 	model, err := read(source)
-	expands := err == nil && model.HasMXFP4() && !version().HasType(kernel.MXFP4)
-	if expands {
-		model.ExpandMXFP4 = true
-	}
 	if !info.IsDir() && mix == "" && (err != nil || !model.NeedsConversion()) {
 		return source, nil // Describe reports what is wrong with the file.
 	}
 	if err == nil {
 		err = llm.Complete(model)
 	}
-	if err != nil || mix != "" && model.Has(mix) && !expands {
+	if err != nil || mix != "" && model.Has(mix) {
 		return source, err
-	}
-	if model.Has(mix) {
-		mix = "" // Only its MXFP4 tensors change.
 	}
 	name := strings.TrimSuffix(partCount.ReplaceAllString(filepath.Base(source), "")+"-"+string(mix), "-") + ".gguf"
 	return c.store(name, func(w io.Writer) error {

@@ -7,13 +7,12 @@ import (
 	"testing"
 
 	"idlemesh/cli/internal/serving/catalogue"
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/modeltest"
 )
 
-func TestMXFP4IsExpandedOnlyForAnEarlierKernelTable(t *testing.T) {
+func TestMXFP4NeedsNoConversion(t *testing.T) {
 	var file bytes.Buffer
 	if err := modeltest.Small("llama", gguf.MXFP4).Write(&file); err != nil {
 		t.Fatal(err)
@@ -23,14 +22,12 @@ func TestMXFP4IsExpandedOnlyForAnEarlierKernelTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, silent := catalogue.Catalogue{Home: t.TempDir()}, func(string, int64, int64) {}
-	for version, want := range map[kernel.Version]string{6: "Q5_0", 7: "MXFP4"} {
-		path, err := c.ConvertFor(t.Context(), source, "", func() kernel.Version { return version }, silent)
-		if err != nil {
-			t.Fatal(err)
-		}
-		e, err := catalogue.Describe(t.Context(), path, llm.BatchLimits{Texts: 1, Context: 16, Cache: 16}, silent)
-		if err != nil || e.Quantisation != want || (path == source) != (version == 7) {
-			t.Errorf("version %d: %s has the type %s, want %s: %v", version, path, e.Quantisation, want, err)
-		}
+	path, err := c.Convert(t.Context(), source, "", silent)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e, err := catalogue.Describe(t.Context(), path, llm.BatchLimits{Texts: 1, Context: 16, Cache: 16}, silent)
+	if err != nil || e.Quantisation != "MXFP4" || path != source {
+		t.Errorf("%s has the type %s: %v", path, e.Quantisation, err)
 	}
 }

@@ -111,19 +111,6 @@ func Explain(r *client.Request) (what, remedy string) {
 	return "the model and its activations", finetuneOptions(r).Remedy()
 }
 
-// CheckKernels returns an error if the job's arguments need a newer version of the kernel table than it would get. It
-// calls version only for a job that has such arguments.
-func CheckKernels(r *client.Request, version func() (kernel.Version, error)) (err error) {
-	options := finetuneOptions(r)
-	if !isFinetune(r) || options.CheckKernels() == nil {
-		return nil
-	}
-	if options.Kernels, err = version(); err != nil {
-		return err
-	}
-	return options.CheckKernels()
-}
-
 // finetuneOptions ignores invalid arguments, which the module itself reports.
 func finetuneOptions(r *client.Request) finetune.Options {
 	options, _ := finetune.ParseOptions(quietFlags(), r.Args)

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"log/slog"
-	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -13,27 +12,18 @@ import (
 	"idlemesh/mesh/meshtest"
 )
 
-func TestPackedKVCacheNeedsItsFeatureAndLevel(t *testing.T) {
-	for _, level := range []record.Level{record.LevelTrust, record.LevelCommerce} {
-		synctest.Test(t, func(t *testing.T) {
-			cl := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level}, &meshtest.Node{}).
-				FundedClient()
-			m := Mesh{Client: cl, Terms: client.Request{MaxPrice: meshtest.Price}, Log: slog.New(slog.DiscardHandler)}
-			r := m.request(&catalogue.Entry{Engine: catalogue.EngineOptions{KV: llm.KVF16}})
-			offers, err := cl.Offers(t.Context(), r)
-			if level < record.LevelCommerce {
-				if err == nil || !strings.Contains(err.Error(), "feature level 5") {
-					t.Errorf("an older mesh gave %v", err)
-				}
-				return
-			}
-			if r.Needs.Features != record.FeaturePackedKV || len(offers) != 1 || !fitsSoon(offers[0]) {
-				t.Errorf("the job needs %+v, and is offered %+v, %v", r.Needs, offers, err)
-			}
-			r.Needs.Features <<= 20 // To this job, the provider is of an older release.
-			if offers, err = cl.Offers(t.Context(), r); len(offers) != 1 || fitsSoon(offers[0]) {
-				t.Errorf("a provider without the feature is offered as %+v, %v", offers, err)
-			}
-		})
-	}
+func TestPackedKVCacheNeedsItsFeature(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl := meshtest.New(t, &meshtest.Node{}).FundedClient()
+		m := Mesh{Client: cl, Terms: client.Request{MaxPrice: meshtest.Price}, Log: slog.New(slog.DiscardHandler)}
+		r := m.request(&catalogue.Entry{Engine: catalogue.EngineOptions{KV: llm.KVF16}})
+		offers, err := cl.Offers(t.Context(), r)
+		if r.Needs.Features != record.FeaturePackedKV || len(offers) != 1 || !fitsSoon(offers[0]) {
+			t.Errorf("the job needs %+v, and is offered %+v, %v", r.Needs, offers, err)
+		}
+		r.Needs.Features <<= 20 // To this job, the provider is of an older release.
+		if offers, err = cl.Offers(t.Context(), r); len(offers) != 1 || fitsSoon(offers[0]) {
+			t.Errorf("a provider without the feature is offered as %+v, %v", offers, err)
+		}
+	})
 }

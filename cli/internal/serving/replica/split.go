@@ -88,13 +88,8 @@ func (m Mesh) launchSplit(
 	if s.layers, err = model.ByLayers(ctx, m.Client); err != nil {
 		return job, true, err
 	}
-	level, err := m.Client.Level(ctx)
-	if err != nil {
-		return job, true, err
-	}
 	var chosen []device
-	if s.stages, chosen = onOneNode(s.layers, devices); chosen != nil && s.Splitter.MultiGPU != nil &&
-		level >= record.LevelDevices {
+	if s.stages, chosen = onOneNode(s.layers, devices); chosen != nil && s.Splitter.MultiGPU != nil {
 		job, err = s.launchOnOneNode(ctx, chosen)
 	} else if s.stages, chosen = acrossNodes(s.layers, devices); len(chosen) > 1 {
 		job, err = s.launchAcrossNodes(ctx, chosen)

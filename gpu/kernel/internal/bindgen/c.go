@@ -22,7 +22,7 @@ var clang = &language{
 	},
 	member: "k.%s", helper: "mesh__%s(%s)", elementType: "MESH_TYPE_%s", number: "%s.number", flagNumber: "%s.number",
 	storeExpr: "mesh__encode(c.params, %s)", end: ";", initializer: ".%s = %s", array: "{%[2]s}",
-	submitAll: "mesh_submit_all", mxfp4: "mesh_mxfp4",
+	submitAll: "mesh_submit_all",
 }
 
 // cTables generates the C definitions of the kernels' enums.
@@ -62,9 +62,6 @@ func cBuilders() *file {
 		f.line("} mesh_%s_args;\n", s.Name)
 		f.line("#define %s(...) mesh_%s_command((mesh_%[2]s_args){__VA_ARGS__})", clang.builder(s), s.Name)
 		f.line("static inline mesh_command mesh_%s_command(mesh_%[1]s_args k) {", s.Name)
-		if s.needsNewerTable() {
-			f.line("  mesh_require_version%s();", s.Since)
-		}
 		f.line("  mesh_command c = {.op = MESH_%s};", strings.ToUpper(s.Name))
 		f.statements(clang, "  ", s)
 		f.line("  return c;\n}")

@@ -20,7 +20,7 @@ var golang = &language{
 	},
 	member: "k.%s", helper: "%s(%s)", elementType: "kernel.%s", number: "%s.number()", flagNumber: "uint16(%s.number())",
 	storeExpr: "c.Params = %s.code.Encode()", initializer: "%s: %s", array: "%s{%s}",
-	submitAll: "op.SubmitAll", mxfp4: "op.MXFP4",
+	submitAll: "op.SubmitAll",
 }
 
 func kernelPath() string { return reflect.TypeFor[kernel.Command]().PkgPath() }
@@ -58,9 +58,6 @@ func goBuilders() *file {
 			f.line("%s %s // %s", m.name, golang.typeOf(m), m.comment())
 		}
 		f.line("}\n\n// Command encodes the kernel call.\nfunc (k %s) Command() kernel.Command {", s.builder)
-		if s.needsNewerTable() {
-			f.line("kernel.RequireVersion%s()", s.Since)
-		}
 		f.line("c := kernel.Command{Op: kernel.%s}", s.builder)
 		f.statements(golang, "", s)
 		f.line("return c\n}")

@@ -23,7 +23,7 @@ type language struct {
 	end                         string // of a statement
 	initializer                 string // takes a name and a value
 	array                       string // takes a type and the elements
-	submitAll, mxfp4            string // names for hints
+	submitAll                   string // name for hints
 }
 
 var (

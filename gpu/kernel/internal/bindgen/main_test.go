@@ -5,8 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"idlemesh/gpu/kernel"
 )
 
 func TestGeneratedFilesAreCurrent(t *testing.T) {
@@ -17,9 +15,6 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 	for name, want := range files {
 		if have, err := os.ReadFile(filepath.Join("../../../..", name)); err != nil || !bytes.Equal(have, want) {
 			t.Errorf("%s is out of date: run go generate ./gpu/kernel/op", name)
-		}
-		if bytes.Contains(want, []byte(kernel.VersionVariable)) {
-			t.Errorf("%s would make modules ask for the newest kernel table", name)
 		}
 	}
 }

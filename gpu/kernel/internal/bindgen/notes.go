@@ -7,8 +7,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A note explains the device's error messages that contain its phrase. No note may contain kernel.VersionVariable,
-// because every module would then ask for the newest kernel table.
+// A note explains the device's error messages that contain its phrase.
 type note struct{ phrase, text string }
 
 // fieldNotes returns a note for each kernel, with a comma-separated list of the form "SLOT is FIELD".
@@ -42,17 +41,8 @@ func (l *language) hints() (notes []note) {
 			}
 		}
 	}
-	for _, s := range signatures() {
-		if s.needsNewerTable() {
-			notes = append(notes, note{fmt.Sprint("no kernel has number ", s.Op),
-				fmt.Sprintf("%s needs version %s of the kernel table: build the command with %s", s.Name, s.Since, l.builder(s))})
-		}
-	}
-	mxfp4 := "MXFP4 weights need " + l.mxfp4 + " and a mesh at feature level 7"
 	return append(notes,
-		note{"no kernel has number", "the mesh's feature level also limits the kernel table"},
-		note{"type of GGUF", "set the operand's type; " + mxfp4},
-		note{fmt.Sprint("has type ", kernel.MXFP4), mxfp4},
+		note{"type of GGUF", "set the operand's type"},
 		note{"submit it in parts", l.submitAll + " divides lists and gemm; divide any other command by its rows"},
 		note{"a list has 1 to", l.submitAll + " takes longer lists"},
 		note{"more than 40 bytes", "a constant takes 5 bytes and any other step 1: if the expression does not fit, " +

@@ -18,7 +18,7 @@ var rust = &language{
 	},
 	member: "self.%s", helper: "%s(%s)", elementType: "abi::TYPE_%s", number: "%s as u32", flagNumber: "%s as u16",
 	storeExpr: "c.params = %s.encode()", end: ";", initializer: "%s: %s", array: "[%[2]s]",
-	submitAll: "submit_all", mxfp4: "Operand::mxfp4",
+	submitAll: "submit_all",
 }
 
 func rustNotes() *file {
@@ -54,9 +54,6 @@ use crate::{abi, Command, Operand};`)
 		}
 		f.line("}\n\nimpl %s {\n    /// Encodes the kernel call.", s.builder)
 		f.line("    #[inline]\n    #[must_use]\n    pub fn command(self) -> Command {")
-		if s.needsNewerTable() {
-			f.line("        require_version%s();", s.Since)
-		}
 		f.line("        let mut c = Command { op: abi::%s, ..Command::default() };", strings.ToUpper(s.Name))
 		f.statements(rust, "        ", s)
 		f.line("        c\n    }\n}")

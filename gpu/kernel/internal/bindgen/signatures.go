@@ -23,8 +23,6 @@ func (s signature) with(fields ...field) signature {
 	return s
 }
 
-func (s signature) needsNewerTable() bool { return !kernel.BaseVersion.Has(s.Op) }
-
 // signatures returns the signature of every kernel, in the order of kernel.Specs.
 func signatures() []signature {
 	all := slices.Concat(matmuls(), convolutions(), norms(), elementwise(), attentions(), sequences(), selections(),

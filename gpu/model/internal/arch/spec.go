@@ -85,7 +85,7 @@ func (s *Spec) AdapterLayout() lora.Layout {
 // CheckKernels returns an error if the model's forward pass needs a kernel that the version lacks.
 func (s *Spec) CheckKernels(v kernel.Version) error {
 	if s.LinearAttention && !v.Has(kernel.DeltaRule) || s.Sinks && !v.Has(kernel.AttentionSinks) {
-		return errors.New("this model needs feature level 6; ask the mesh's operator to upgrade it")
+		return errors.New("this model needs version 6 of the kernel table; pass guest.KernelVersion()")
 	}
 	return nil
 }

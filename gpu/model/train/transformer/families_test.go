@@ -116,7 +116,8 @@ func TestMaskedAttentionFitsTheDeviceLimits(t *testing.T) {
 }
 
 func TestOlderKernelsAreRefusedWithTheLevelNeeded(t *testing.T) {
-	for family, want := range map[string]string{"mixtral": "level 7", "gpt_oss": "level 7", "qwen3_5_text": "level 6"} {
+	needs := map[string]string{"mixtral": "version 7", "gpt_oss": "version 7", "qwen3_5_text": "version 6"}
+	for family, want := range needs {
 		_, err := adapt(t, modeltest.Converted(t, family), kernel.BaseVersion, 8, 1).Loss(ofLengths(8))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", family, err, want)

@@ -40,7 +40,7 @@ type Base struct {
 // CheckPrecision returns an error if a version of the kernel table cannot train in the given precision.
 func CheckPrecision(p kernel.Precision, v kernel.Version) error {
 	if p == kernel.Int8Precision && !v.Has(kernel.GemmRotated) {
-		return errors.New("fine-tuning in int8 needs feature level 7; use float32, or ask the mesh's operator to upgrade it")
+		return errors.New("fine-tuning in int8 needs version 7 of the kernel table; pass guest.KernelVersion()")
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (b Base) adapt(n *Network) (_ *Network, err error) {
 // checkKernels returns an error if training the model needs a kernel that the device lacks.
 func (n *Network) checkKernels() error {
 	if n.spec.Experts > 0 && !n.kernels.Has(kernel.GemmExperts) {
-		return errors.New("fine-tuning a mixture of experts needs feature level 7; ask the mesh's operator to upgrade it")
+		return errors.New("fine-tuning a mixture of experts needs version 7 of the kernel table; pass guest.KernelVersion()")
 	}
 	return cmp.Or(CheckPrecision(n.precision, n.kernels), n.spec.CheckKernels(n.kernels))
 }

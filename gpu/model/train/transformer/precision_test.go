@@ -88,7 +88,7 @@ func TestInt8AttendsWithinEachPaddedSequence(t *testing.T) {
 
 func TestInt8NeedsVersion7(t *testing.T) {
 	n, _ := adaptInInt8(t, written(t, modeltest.Small("qwen3", gguf.BF16)), 6, 4)
-	if _, err := n.Loss(ofLengths(4)); err == nil || !strings.Contains(err.Error(), "int8 needs feature level 7") {
+	if _, err := n.Loss(ofLengths(4)); err == nil || !strings.Contains(err.Error(), "int8 needs version 7") {
 		t.Errorf("got %v", err)
 	}
 }

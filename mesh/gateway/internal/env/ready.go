@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 )
 
@@ -29,7 +28,7 @@ func (e *Env) IsReady() bool {
 }
 
 // AwaitReady blocks until the gateway has caught up with the ledger. If that takes long and another gateway is ready,
-// it returns Unavailable, so that the caller fails over. Below LevelFailover, callers cannot do that.
+// it returns Unavailable, so that the caller fails over.
 func (e *Env) AwaitReady(ctx context.Context) error {
 	for !e.IsReady() {
 		select {
@@ -37,7 +36,7 @@ func (e *Env) AwaitReady(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-time.After(time.Second):
-			if up, _ := e.Peers.List(); len(up) > 0 && e.Level() >= record.LevelFailover {
+			if up, _ := e.Peers.List(); len(up) > 0 {
 				return &wire.Error{Code: wire.Unavailable, Text: "the gateway is still reading the ledger",
 					Next: "try again"}
 			}

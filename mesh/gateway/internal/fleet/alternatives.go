@@ -9,7 +9,7 @@ import (
 
 // HasOtherOffer reports whether a provider other than the given one could start a task of the job now.
 func (f *Service) HasOtherOffer(job record.Signed[record.Job], than record.NodeID) bool {
-	task := market.Task{Terms: job.Value, Tenant: job.By(), Tiered: f.Tiered()}
+	task := market.Task{Terms: job.Value, Tenant: job.By(), Tiered: true}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	offers := f.book.OffersFor(f.env.Now(), task)

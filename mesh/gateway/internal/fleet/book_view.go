@@ -20,8 +20,6 @@ func (v bookView) checkNeeds(t record.Job, nearby *record.Nearby) error {
 	return v.f.CheckNeeds(t, nearby)
 }
 
-func (v bookView) tiered() bool { return v.f.Tiered() }
-
 func (v bookView) quoteFor(t market.Task) market.Quote { return v.f.quoteFor(t) }
 
 func (v bookView) taskSizes(blobs []record.Blob) func(record.NodeID) wire.TaskSize {

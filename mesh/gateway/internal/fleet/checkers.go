@@ -28,7 +28,7 @@ func (c Checker) IsIndependentOf(other Checker) bool { return c.party != other.p
 
 // Checkers lists the devices that can check a provider's task of a job, now or once they are free.
 func (f *Service) Checkers(job record.Signed[record.Job], provider record.NodeID) []Checker {
-	task := market.Task{Terms: job.Value, Tenant: job.By(), Tiered: f.Tiered()}
+	task := market.Task{Terms: job.Value, Tenant: job.By(), Tiered: true}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	accused := Checker{party: f.partyLocked(provider)}

@@ -30,7 +30,7 @@ func (o offer) adverts() []record.Advert { return append([]record.Advert{o.Adver
 // weighLocked passes the evidence about a provider's devices to the order book.
 func (f *Service) weighLocked(id record.NodeID, now record.Millis) {
 	o, offered := f.offers[id]
-	if !offered || f.env.Level() < record.LevelTrust {
+	if !offered {
 		return
 	}
 	s := f.subjects[id]
@@ -86,7 +86,7 @@ const stateRefuted = "refuted"
 
 // testClaims starts the tests that are due.
 func (f *Service) testClaims(context.Context) {
-	if f.env.Level() < record.LevelTrust || !f.env.IsMember(f.env.ID) {
+	if !f.env.IsMember(f.env.ID) {
 		return
 	}
 	s := f.claimsSnapshot(f.jobs.Waiting(needsTest, maxTestedJobs))

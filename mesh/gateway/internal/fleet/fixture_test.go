@@ -34,11 +34,9 @@ func (f *fixture) Demand(record.Ref) (Demand, bool)                { return Dema
 func (f *fixture) Waiting(func(record.Job) bool, int) []record.Job { return nil }
 func (f *fixture) Bytes(record.Ref, int64) ([]byte, error)         { return []byte(testModule), nil }
 
-// newFixture returns a fixture whose prices depend on neither tiers nor evidence, unless a change raises the level.
 func newFixture(t *testing.T, changes ...func(*record.Mesh)) *fixture {
 	f := &fixture{t: t, tenant: envtest.NewKey(t)}
 	f.mesh = envtest.New(t, envtest.Config{Dir: t.TempDir(), Change: func(m *record.Mesh) {
-		m.Level = record.LevelDevices
 		for _, change := range changes {
 			change(m)
 		}

@@ -84,7 +84,7 @@ type Service struct {
 	runHistory map[program]market.RunHistory
 	leaseTime  record.Millis // moving average of lease durations
 	badges     *badge.Book
-	subjects   map[record.NodeID]*subject // the providers in offers, from LevelTrust on
+	subjects   map[record.NodeID]*subject // the providers in offers
 }
 
 // New returns a service without providers.
@@ -195,7 +195,7 @@ func (f *Service) Expire(now record.Millis) {
 func (f *Service) Refresh(ctx context.Context) {
 	f.mu.Lock()
 	f.book.SetParams(f.env.Params())
-	for id := range f.offers { // The parameters or the feature level may have changed.
+	for id := range f.offers { // The parameters may have changed.
 		f.weighLocked(id, f.env.Now())
 	}
 	verdicts := slices.Clone(f.verdicts)

@@ -26,7 +26,7 @@ func (u *quoter) nearest(ctx context.Context, c wire.Caller, q wire.NearestReque
 	if err := u.awaitOffers(ctx); err != nil {
 		return rep, err
 	}
-	matches, ceiling, none := u.book.matchesFor(c.ID, market.Task{Terms: q.Terms, Tiered: u.book.tiered()})
+	matches, ceiling, none := u.book.matchesFor(c.ID, market.Task{Terms: q.Terms, Tiered: true})
 	rep.Ceiling = ceiling
 	if none != nil {
 		rep.Err = &wire.Error{Code: wire.NoMatch, Text: none.Error(), Next: none.Advice()}

@@ -38,9 +38,9 @@ func (f *Service) Features(id record.NodeID) record.Features {
 	return f.offers[id].features
 }
 
-// advertise stores the advert of a provider whose release has no features to advertise.
+// advertise stores an advert without features, whose provider gets only the jobs that need none.
 func (f *Service) advertise(ctx context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
-	_, err := f.advertiseFeatures(ctx, c, wire.FeatureAdvert{Advert: q.Advert, Supports: record.LevelBase})
+	_, err := f.advertiseFeatures(ctx, c, wire.FeatureAdvert{Advert: q.Advert, Supports: record.OldestLevel})
 	return wire.Ack{}, err
 }
 
@@ -58,10 +58,7 @@ func (f *Service) advertiseFeatures(
 		return wire.AdvertReply{}, err
 	}
 	err := f.acceptAdvert(q, c.Addr, len(q.Uplinks) > 0 && q.Uplinks[0] == f.env.ID)
-	var maxPrice record.Amount
-	if min(f.env.Level(), q.Supports) >= record.LevelBilling {
-		maxPrice = f.env.Params().Reserve
-	}
+	maxPrice := f.env.Params().Reserve
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return wire.AdvertReply{Interval: advertInterval(len(f.offers)), MaxPrice: maxPrice}, err
@@ -91,9 +88,6 @@ func (f *Service) acceptAdvert(q wire.FeatureAdvert, from net.Addr, forward bool
 	o := offer{Advert: adverts[0], more: adverts[1:], key: q.Advert.Key, features: q.Features, supports: q.Supports,
 		uplinks: q.Uplinks, received: f.env.Now(), from: from}
 	if forward {
-		if len(q.More) > 0 && f.env.Level() < record.LevelDevices { // Another gateway might reject the field.
-			q.More = nil
-		}
 		o.forwarded = new(q)
 	}
 	f.mu.Lock()

@@ -17,7 +17,6 @@ import (
 // A quoteBook is what a quoter needs from the order book.
 type quoteBook interface {
 	checkNeeds(record.Job, *record.Nearby) error
-	tiered() bool
 	quoteFor(market.Task) market.Quote
 	offersFor(market.Task) []market.Offer
 	estimateFor(market.Task) market.Estimate
@@ -168,19 +167,11 @@ func (f *Service) CheckNeeds(t record.Job, nearby *record.Nearby) error {
 	if err := nearby.Check(); err != nil {
 		return wire.Refuse(wire.Invalid, err.Error())
 	}
-	switch n := t.Needs.GPUs; {
-	case nearby != nil && f.env.Level() < record.LevelFailover: // A standby might be too old to read the list.
-		return wire.RefuseNearby()
-	case n > record.MaxDevices:
+	if n := t.Needs.GPUs; n > record.MaxDevices {
 		return wire.Refuse(wire.Invalid, fmt.Sprintf("%d GPUs for each task: want at most %d", n, record.MaxDevices))
-	case n > 0 && f.env.Level() < record.LevelDevices:
-		return wire.RefuseGPUs()
 	}
 	return nil
 }
-
-// Tiered reports whether prices depend on the tier.
-func (f *Service) Tiered() bool { return f.env.Level() >= record.LevelBilling }
 
 func (f *Service) quoteFor(t market.Task) market.Quote {
 	f.mu.Lock()
@@ -200,14 +191,14 @@ func (f *Service) Obstacle(t market.Task) *market.NoMatchError {
 
 // Census reports how many nodes match a job and why the others do not.
 func (f *Service) Census(t record.Job, nearby *record.Nearby) wire.Auction {
-	return census(f.quoteFor(market.Task{Terms: t, Nearby: nearby, Tiered: f.Tiered()}))
+	return census(f.quoteFor(market.Task{Terms: t, Nearby: nearby, Tiered: true}))
 }
 
 // quotedTask returns a task of the job that a quote is for. It waits until the gateway has read the ledger, which holds
-// the feature level and the state of the order book.
+// the state of the order book.
 func (u *quoter) quotedTask(ctx context.Context, q wire.QuoteRequest) (market.Task, error) {
 	if err := u.env.AwaitReady(ctx); err != nil {
 		return market.Task{}, err
 	}
-	return market.Task{Terms: q.Terms, Nearby: q.Nearby, Tiered: u.book.tiered()}, u.book.checkNeeds(q.Terms, q.Nearby)
+	return market.Task{Terms: q.Terms, Nearby: q.Nearby, Tiered: true}, u.book.checkNeeds(q.Terms, q.Nearby)
 }

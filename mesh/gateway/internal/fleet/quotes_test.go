@@ -49,17 +49,15 @@ func TestQuoteBoundsThePriceAndListsFewOffers(t *testing.T) {
 	})
 }
 
-func TestPriceDependsOnTheTierFromLevelBilling(t *testing.T) {
-	for _, level := range []record.Level{record.LevelBilling - 1, record.LevelBilling} {
-		synctest.Test(t, func(t *testing.T) {
-			f := newFixture(t, func(m *record.Mesh) { m.Level = level })
-			f.provider(100_000)
-			tiers := envtest.Collect(t, f.quotes.outlook, f.tenant.ID(), wire.QuoteRequest{Terms: f.terms()})
-			if len(tiers) != 3 || (tiers[0].Low < tiers[1].Low) != (level == record.LevelBilling) {
-				t.Errorf("level %d has the outlook %+v", level, tiers)
-			}
-		})
-	}
+func TestPriceDependsOnTheTier(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.provider(100_000)
+		tiers := envtest.Collect(t, f.quotes.outlook, f.tenant.ID(), wire.QuoteRequest{Terms: f.terms()})
+		if len(tiers) != 3 || tiers[0].Low >= tiers[1].Low {
+			t.Errorf("the outlook is %+v", tiers)
+		}
+	})
 }
 
 func TestNumberOfGPUsIsLimited(t *testing.T) {
@@ -68,10 +66,6 @@ func TestNumberOfGPUsIsLimited(t *testing.T) {
 		f := newFixture(t)
 		envtest.Must(t, f.CheckNeeds(gpus(record.MaxDevices), nil))
 		envtest.WantRefusal(t, "too many GPUs", f.CheckNeeds(gpus(record.MaxDevices+1), nil), wire.Invalid)
-		old := newFixture(t, func(m *record.Mesh) { m.Level = record.LevelDevices - 1 })
-		if old.CheckNeeds(gpus(2), nil) == nil {
-			t.Error("a mesh below LevelDevices takes a task with two GPUs")
-		}
 	})
 }
 

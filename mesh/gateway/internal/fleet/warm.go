@@ -96,12 +96,8 @@ func (f *Service) Staged(provider record.NodeID, body record.Body) {
 	f.warm.add(provider, body.Blobs(), f.env.Now())
 }
 
-// warmBytes returns how many bytes of a job's public inputs each provider has. It returns nil below LevelFailover,
-// where a reader of the auction records may be too old to decode the result.
+// warmBytes returns how many bytes of a job's public inputs each provider has.
 func (f *Service) warmBytes(body record.Body) map[record.NodeID]uint64 {
-	if f.env.Level() < record.LevelFailover {
-		return nil
-	}
 	return f.warm.held(body.Blobs())
 }
 

@@ -74,9 +74,7 @@ func (t *moduleTable) identify(b record.Blob) (workload.Module, error) {
 func (f *Service) screenedBids(
 	ctx context.Context, body record.Body, id record.NodeID, q wire.Solicitation,
 ) (wire.BidReply, error) {
-	// Below LevelTrust, a gateway that passes the request on may be too old to decode the field.
-	q.Screens = f.Features(id)&record.FeatureRent != 0 &&
-		(f.env.Level() >= record.LevelTrust || len(f.routes.proxiesFor(id)) == 0)
+	q.Screens = f.Features(id)&record.FeatureRent != 0
 	rep, err := f.routes.requestBids(ctx, id, q)
 	if err != nil || rep.Rules == nil {
 		return rep, err

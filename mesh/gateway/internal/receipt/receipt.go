@@ -22,7 +22,6 @@ type Run struct {
 	Took    record.Millis    // time from lease to receipt, by the gateway's clock
 	Stopped bool             // the run was stopped on the tenant's behalf
 	Awake   record.Millis    // how much of its time limit a durable service had used before the lease
-	Level   record.Level     // the mesh's feature level
 }
 
 // These constants limit the values that a provider may report in a receipt.
@@ -178,8 +177,7 @@ func (c Run) CheckManifest(m record.Manifest, size func(record.Ref) (int64, bool
 // trace is left to its check, which is certain.
 func (c Run) CheckEvidence(r record.Receipt, m record.Manifest) error {
 	excused := r.End == record.TimedOut || r.End == record.OverLimit || r.End == record.Exited
-	if c.Level >= record.LevelBilling && c.Terms.Check != record.Unchecked && m.Trace == nil &&
-		r.Usage.Billable() > 0 && !excused {
+	if c.Terms.Check != record.Unchecked && m.Trace == nil && r.Usage.Billable() > 0 && !excused {
 		return Invalid(fmt.Sprintf("bills a task that ended as %v without a trace", r.End))
 	}
 	if c.Terms.HasEvidence() && m.Trace != nil && m.Trace.Tolerant && !r.Relaxed {

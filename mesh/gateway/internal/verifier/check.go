@@ -68,17 +68,14 @@ func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 
 func (v *Service) newCheckCase(p *pendingCase) *checkCase {
 	r := p.Receipt.Value
-	entry := record.Check{
-		Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
-		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce, Order: p.order,
-	}
+	entry := record.Check{Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(), Recheck: p.recheck, Order: p.order}
 	return &checkCase{pendingCase: p, entry: entry, offered: map[uint64]record.Blob{}, tooSmall: map[device]bool{}}
 }
 
 // buildsOnRefutedWork reports whether a task's result descends from a lease that another check has rejected by now.
 // Such a result is known to be wrong, even if nobody can check its own lease.
 func (v *Service) buildsOnRefutedWork(ctx context.Context, c *checkCase) bool {
-	if c.isLegacy || c.Receipt.Value.Before == nil || c.run.Body.Pool || c.Job.Value.IsDurable() {
+	if c.Receipt.Value.Before == nil || c.run.Body.Pool || c.Job.Value.IsDurable() {
 		return false
 	}
 	current, isResult := v.jobs.Unchecked(ctx, c.Receipt)
@@ -89,8 +86,6 @@ func (v *Service) buildsOnRefutedWork(ctx context.Context, c *checkCase) bool {
 func (v *Service) conclude(ctx context.Context, t *pendingCase, entry record.Check, verdict check.Verdict) {
 	switch {
 	case verdict.Result != record.CheckUnproven:
-	case t.isLegacy:
-		verdict = v.legacyUnproven(t.Task, verdict.Why)
 	case t.due != 0: // A bill is not paid without a trace that supports it.
 		verdict.Result = record.CheckSuspect
 	default:
@@ -161,7 +156,7 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 		case stepAskProvider:
 			c.repeated = v.askProvider(ctx, c)
 		case stepNone:
-			if d.Result.Accepts() && c.messages != nil && !c.isLegacy {
+			if d.Result.Accepts() && c.messages != nil {
 				d.Verdict = v.checkLostRanks(ctx, c, d.Verdict)
 			}
 			v.enforce(ctx, c, d)
@@ -183,7 +178,7 @@ func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
 	if d.snapshotResult != 0 {
 		v.blameSnapshot(ctx, c, d.snapshotResult)
 	}
-	if d.locate && d.Result != record.CheckUnproven { // See noteLapse.
+	if d.locate && d.Result != record.CheckUnproven { // Missing evidence proves no wrong result.
 		v.suspend(c.entry.Provider, v.env.Now(), d.Result)
 	}
 	if d.locate && d.Result == record.CheckFailed {

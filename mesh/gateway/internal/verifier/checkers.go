@@ -146,9 +146,6 @@ func (v *Service) hireCheckers(ctx context.Context, c *checkCase) (list []fleet.
 func (v *Service) canHire(ctx context.Context, c *checkCase) bool {
 	ctx, cancel := context.WithTimeout(ctx, env.BalanceTimeout)
 	defer cancel()
-	if v.env.Level() < record.LevelCommerce {
-		return v.feesCover(ctx, c.Paid)
-	}
 	provider := c.Receipt.By()
 	funds, err := wire.ReadFacts[account.CheckFunds](ctx, v.env.Keepers,
 		wire.FactsRequest{Kind: account.FactCheckFunds, Of: []record.Ref{record.Ref(provider)}, Accounts: true})
@@ -158,14 +155,6 @@ func (v *Service) canHire(ctx context.Context, c *checkCase) bool {
 	// A newcomer would pay for every check, so the gateway spares it those that its own CPU can do.
 	mayCharge := !c.recheck && (!v.isOnProbation(provider) || c.large)
 	return funds[0].CanHire(v.env.Params(), c.Paid, mayCharge)
-}
-
-// feesCover reports whether the mesh's fees hold a price.
-func (v *Service) feesCover(ctx context.Context, price record.Amount) bool {
-	b, _ := v.env.Balance(ctx, record.NodeID{}) // The zero ID owns the mesh's accounts.
-	return slices.ContainsFunc(b.Accounts, func(a wire.Account) bool {
-		return a.Account == account.ID{Kind: account.Fees}.String() && a.Credit-a.Debit-a.Bound >= price
-	})
 }
 
 // recomputeOn has a provider run a case's task again.

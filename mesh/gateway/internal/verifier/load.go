@@ -51,7 +51,7 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 	}
 	c.facts = facts{large: r.Usage.Work > maxOwnWork, tolerant: m.Trace.Tolerant, resumed: r.Before != nil,
 		retried: r.Attempt > 1, spotCheck: rand.N(verify.SpotEvery) == 0}
-	c.claim = check.Claim{Receipt: r, Trace: *m.Trace, Mode: terms.Check, Prefix: r.Interim() && !c.isLegacy}
+	c.claim = check.Claim{Receipt: r, Trace: *m.Trace, Mode: terms.Check, Prefix: r.Interim()}
 	c.run = check.Run{
 		Job: c.Job, Shard: r.Shard, Recomputation: c.claim.Recomputation(body, c.Created), Worker: c.Job.By().String(),
 		DeviceMemory: c.claim.DeviceMemory(terms),
@@ -79,7 +79,7 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 // about whether this lease's bill is right.
 func (v *Service) skipRefutedWork(c *checkCase) {
 	isDiscarded := c.HasRefutedOrigin && c.Receipt.Value.Interim() && !c.run.Body.Service && !c.run.Body.Pool
-	if (isDiscarded || c.onlyOwnWork) && !c.isLegacy && c.division.mustCommit && !c.tolerant && v.holdsOrigin(c) {
+	if (isDiscarded || c.onlyOwnWork) && c.division.mustCommit && !c.tolerant && v.holdsOrigin(c) {
 		c.resumed = false
 		c.start = c.origin.Blob
 		c.run.Resume = c.start

@@ -27,9 +27,9 @@ type division struct {
 // divide finds the parts of a case's task. A job with record.CheckAll has paid for whole checks.
 func (v *Service) divide(c *checkCase, m record.Manifest) (d division, err error) {
 	switch {
-	case c.claim.Mode == record.CheckAll || v.env.Level() < record.LevelBilling:
+	case c.claim.Mode == record.CheckAll:
 		return d, nil
-	case c.Job.Value.HasEvidence() && v.env.Level() >= record.LevelEvidence:
+	case c.Job.Value.HasEvidence():
 		d.snapshots, d.origin = m.Snapshots, c.origin.Blob
 		d.mustCommit = v.runner.MustCommit(c.run, c.claim)
 		d.metered = !d.mustCommit && v.runner.CanMeter(c.run)
@@ -53,9 +53,6 @@ func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputatio
 		own := v.recompute(ctx, c, briefCheck)
 		if own.err == nil {
 			return own
-		}
-		if c.isLegacy {
-			return v.recomputeLegacy(ctx, c, own)
 		}
 		c.isLong = true
 	}

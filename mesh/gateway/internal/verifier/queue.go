@@ -37,7 +37,6 @@ type pendingCase struct {
 	unhold   func()                            // ends its hold on the evidence of a durable service, or is nil
 	aside    bool                              // the case is in progress, but no longer counts towards the limit
 
-	isLegacy  bool          // the rules in legacy.go apply
 	due       record.Millis // deadline of a check whose lease's pay is held, and otherwise zero
 	postponed bool          // a round has ended without a verdict
 	retained  bool          // the job's data is kept until the deadline
@@ -167,7 +166,7 @@ func (v *Service) add(c *pendingCase) bool {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.chooseRulesLocked(c)
+	v.setDeadlineLocked(c)
 	isNew := v.queue.add(c)
 	if !isNew && c.unhold != nil {
 		c.unhold()
@@ -175,11 +174,10 @@ func (v *Service) add(c *pendingCase) bool {
 	return isNew
 }
 
-// chooseRulesLocked sets a case's deadline. A lease that was drawn before an upgrade keeps the rules of its settlement.
-func (v *Service) chooseRulesLocked(c *pendingCase) {
-	isDrawn := c.kind == kindCheck && !c.recheck
-	c.isLegacy = v.deliverySince == never || isDrawn && c.Settled <= v.deliverySince
-	if isDrawn && !c.isLegacy {
+// setDeadlineLocked gives a case a deadline if the ledger holds its lease's pay. Any other check has one round and asks
+// the provider for no evidence. That includes the check of a lease that was drawn before the ledger had such deadlines.
+func (v *Service) setDeadlineLocked(c *pendingCase) {
+	if c.kind == kindCheck && !c.recheck && c.Settled > v.deadlinesSince {
 		c.due = c.Settled + record.DeliveryPeriod
 	}
 }
@@ -208,7 +206,7 @@ func (v *Service) NeedsData(job record.Ref) bool {
 		}
 	}
 	for _, x := range v.findings {
-		if x.job == job && x.Testable && x.Accuser == v.env.ID && v.deliverySince != never {
+		if x.job == job && x.Testable && x.Accuser == v.env.ID {
 			return true
 		}
 	}

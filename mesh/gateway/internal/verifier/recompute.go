@@ -142,9 +142,6 @@ func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *reco
 // askProvider has a lease's provider repeat the part in which its only checker has found a difference. A provider that
 // cannot arrive at its own result has refuted it.
 func (v *Service) askProvider(ctx context.Context, c *checkCase) *recomputation {
-	if c.isLegacy {
-		return &recomputation{}
-	}
 	part := c.opinions[0].part
 	if c.fromSnapshot.refutes() {
 		part = c.fromSnapshot.part

@@ -46,9 +46,6 @@ func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 			return false
 		case err == nil:
 			return true
-		case c.isLegacy:
-			c.verdict = v.unexamined(ctx, c.Task, err)
-			return true
 		case c.due == 0:
 			c.verdict = uncheckable(err.Error())
 			return true

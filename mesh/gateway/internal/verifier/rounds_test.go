@@ -68,18 +68,18 @@ func TestPartsPassOnlyTogetherAndNoneHidesAnother(t *testing.T) {
 	}
 }
 
-func TestLeaseKeepsTheRulesOfItsSettlement(t *testing.T) {
+func TestOnlyALeaseWhosePayIsHeldHasADeadline(t *testing.T) {
 	const upgraded = 1000
-	v := &Service{deliverySince: upgraded}
+	v := &Service{deadlinesSince: upgraded}
 	before, after := &pendingCase{Settled: upgraded - 1}, &pendingCase{Settled: upgraded + 1}
-	ordered := &pendingCase{Task: before.Task, recheck: true}
+	ordered := &pendingCase{Task: after.Task, recheck: true}
 	for _, c := range []*pendingCase{before, after, ordered} {
-		v.chooseRulesLocked(c)
+		v.setDeadlineLocked(c)
 	}
-	if !before.isLegacy || before.due != 0 || after.isLegacy || after.due != after.Settled+record.DeliveryPeriod {
+	if before.due != 0 || after.due != after.Settled+record.DeliveryPeriod {
 		t.Errorf("the deadlines are %v and %v", before.due, after.due)
 	}
-	if ordered.isLegacy || ordered.due != 0 {
-		t.Error("a later check of an earlier lease would ask its provider for evidence")
+	if ordered.due != 0 {
+		t.Error("a later check would ask its provider for evidence")
 	}
 }

@@ -52,7 +52,7 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 	// A node that checked itself would prove nothing.
 	case provider == v.env.ID || v.runner == nil || claimsNoWork(r):
 		return false, nil
-	case v.env.Level() >= record.LevelDelivery && (inDoubt || v.isAlwaysDrawn(t, m)):
+	case inDoubt || v.isAlwaysDrawn(t, m):
 	default:
 		s := stake{price: t.Paid, constrained: m.Trace == nil}
 		s.passed, s.collateral = v.standing(ctx, provider)

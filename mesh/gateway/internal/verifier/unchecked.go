@@ -47,8 +47,7 @@ func (v *Service) Unbilled(t Task) {
 			return
 		}
 		entry := record.Check{Job: t.Job.Ref(), Lease: lease, Provider: provider, Recheck: true}
-		c := &pendingCase{Task: t, isLegacy: v.env.Level() < record.LevelDelivery}
-		v.conclude(ctx, c, entry, check.Verdict{
+		v.conclude(ctx, &pendingCase{Task: t}, entry, check.Verdict{
 			Result: record.CheckUnproven, Why: "the lease has delivered responses, but has no receipt",
 		})
 	})

@@ -18,10 +18,10 @@
 //   - A trace is tolerant if its device is not bit-exact, so that results are compared within a tolerance.
 //   - A resumed lease continues from an earlier lease's snapshot, which is called its origin.
 //   - The evidence is what a provider must deliver for a drawn lease, such as its trace and its snapshots.
+//   - A lease is delivered once the gateway has that evidence.
 //   - A dossier lists those blobs of a check to which the receipt does not lead, so that a restart finds them again.
 //   - A checker is the machine that recomputes a task. It is the gateway itself, or a provider that the gateway hires.
 //   - An opinion is one checker's answer, and a round is one attempt to gather enough of them for a verdict.
-//   - A lapse is a result for which a provider has not supplied the evidence. A lease is delivered once it has.
 //   - A provider is on probation, with all its tasks checked, until it has passed a number of checks.
 //   - A durable service keeps its state in snapshots, each of which ends one of its leases.
 //   - A team is a mesh of invited members, without payment.
@@ -44,7 +44,6 @@ import (
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/internal/check"
-	"idlemesh/mesh/market/verify"
 	"idlemesh/mesh/wire"
 )
 
@@ -57,8 +56,6 @@ type Task struct {
 	Paid    record.Amount
 	Settled record.Millis // ledger time of the settlement
 	Drawn   bool          // the lease awaits its check
-	// Redeemed is set if the provider has just settled the lease without this gateway.
-	Redeemed bool
 	// Origin is the manifest of the snapshot from which a durable service's lease began, or zero.
 	Origin record.Ref
 	// HasRefutedOrigin is set if the lease has resumed from work that a check has rejected.
@@ -151,12 +148,11 @@ type Service struct {
 	findings    map[record.Ref]*finding         // findings without a ruling, by lease
 	rechecked   map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
 	distrusted  map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
-	lapses      map[record.NodeID]lapse         // the last one of each provider
 	unchecked   map[string]uint64               // results since the gateway started, by check.Cause
 	pools       map[record.Ref]*relayedPool     // by job
 	readers     map[messageReader]*relaylog.Log
 
-	deliverySince record.Millis // ledger time at which the mesh reached record.LevelDelivery, or never
+	deadlinesSince record.Millis // ledger time from which drawn leases have deadlines, or never
 }
 
 const never record.Millis = math.MaxInt64
@@ -168,15 +164,15 @@ func New(e *env.Env, c Config) *Service {
 		providers: c.Providers, runner: c.Runner, auditor: c.Auditor,
 		quota: c.Quota, long: make(chan struct{}, 1), queue: newQueue(), started: e.Now(),
 		pools: map[record.Ref]*relayedPool{}, readers: map[messageReader]*relaylog.Log{},
-		lapses: map[record.NodeID]lapse{}, unchecked: map[string]uint64{},
-		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
+		unchecked: map[string]uint64{},
+		passed:    map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
 		collateral: map[record.NodeID]cachedAmount{}, delivered: map[record.Ref]bool{},
 		settledHere: map[record.Ref]bool{},
 		findings:    map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
 		distrusted: map[record.NodeID]record.Millis{}, reports: map[record.Ref]report{},
 	}
-	if e.MeshFile.FeatureLevel() < record.LevelDelivery {
-		v.deliverySince = never
+	if !e.MeshFile.FeatureLevel().HoldsDrawnPay() {
+		v.deadlinesSince = never
 	}
 	if c.Runner != nil {
 		v.dossiers = openDossiers(e, c.Runner.Blobs)
@@ -204,7 +200,7 @@ func (v *Service) Apply(e follower.Entry) {
 	switch {
 	case e.Check != nil:
 		v.applyCheck(e)
-	case e.Settle != nil && e.Settle.Drawn && e.By == v.env.ID && v.env.Level() >= record.LevelDelivery:
+	case e.Settle != nil && e.Settle.Drawn && e.By == v.env.ID:
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		v.settledHere[e.Settle.Receipt.Value.Lease] = true
@@ -212,10 +208,10 @@ func (v *Service) Apply(e follower.Entry) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		v.delivered[e.Delivered.Lease] = true
-	case e.Upgrade != nil && e.Upgrade.Level >= record.LevelDelivery:
+	case e.Upgrade != nil && e.Upgrade.Level.HoldsDrawnPay():
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		v.deliverySince = min(v.deliverySince, e.Time)
+		v.deadlinesSince = min(v.deadlinesSince, e.Time)
 	case e.Ruling != nil:
 		if provider, cleared := v.endFinding(*e.Ruling); cleared {
 			v.providers.Reinstate(provider)
@@ -235,7 +231,7 @@ func (v *Service) Apply(e follower.Entry) {
 
 func (v *Service) applyCheck(e follower.Entry) {
 	c := e.Check
-	if c.Result.Refunds() && c.Result != record.CheckUnproven { // See noteLapse.
+	if c.Result.Refunds() && c.Result != record.CheckUnproven { // Missing evidence proves no wrong result.
 		v.suspend(c.Provider, e.Time, c.Result)
 	}
 	v.mu.Lock()
@@ -274,13 +270,12 @@ func (v *Service) Expire(now record.Millis) {
 	maps.DeleteFunc(v.collateral, func(_ record.NodeID, c cachedAmount) bool { return c.until < now })
 	maps.DeleteFunc(v.reports, func(_ record.Ref, r report) bool { return r.until < now })
 	maps.DeleteFunc(v.distrusted, func(_ record.NodeID, until record.Millis) bool { return until < now })
-	maps.DeleteFunc(v.lapses, func(_ record.NodeID, l lapse) bool { return l.at+verify.LapseMemory < now })
 }
 
 // These constants say how long a provider gets no tasks from this gateway, in ms.
 const (
 	failedPeriod  = env.Day   // after a result or a bill that is proven wrong
-	suspectPeriod = 3_600_000 // after a result that is only suspect, or a repeated lapse
+	suspectPeriod = 3_600_000 // after a result that is only suspect
 )
 
 func (v *Service) suspend(provider record.NodeID, from record.Millis, result record.CheckResult) {

@@ -38,12 +38,10 @@ const (
 // A Collector watches the ledger for a provider's leases. Its state is the payment of each lease.
 type Collector struct {
 	env *env.Env
-	// The paysOnlyReceipts function reports whether the mesh is known to be at record.LevelBilling.
-	paysOnlyReceipts func() bool
 }
 
-// New returns a collector. The function reports whether the mesh is known to be at record.LevelBilling.
-func New(e *env.Env, paysOnlyReceipts func() bool) *Collector { return &Collector{e, paysOnlyReceipts} }
+// New returns a collector.
+func New(e *env.Env) *Collector { return &Collector{e} }
 
 // RunChecked runs the callback. In the background it verifies that the lease is in the ledger, and then monitors the
 // lease's payment.
@@ -151,12 +149,8 @@ func (c *Collector) watchPayment(ctx context.Context, l *lease.Lease, signed rec
 			c.logPaymentError(l, c.refreshReserve(ctx, l))
 		}
 		unattended := away || t.Action == account.Unpaid
-		if c.paysOnlyReceipts() {
-			if (unattended || t.Stopped != 0) && c.mayRedeem(t) && c.redeemIfCancelled(ctx, l) && !l.AwaitsRenewal() {
-				return false
-			}
-		} else if (unattended || t.Stopped != 0) && t.Claims.Paid.N > t.Posted {
-			c.logPaymentError(l, c.post(ctx, l, t.Voucher))
+		if (unattended || t.Stopped != 0) && c.mayRedeem(t) && c.redeemIfCancelled(ctx, l) && !l.AwaitsRenewal() {
+			return false
 		}
 		if unattended {
 			c.logPaymentError(l, c.dropIfCut(ctx, l, signed))
@@ -168,19 +162,6 @@ func (c *Collector) logPaymentError(l *lease.Lease, err error) {
 	if err != nil {
 		c.env.Log.Debug("cannot update a run's payment", "job", l.Signed.Value.Job.JobID(), "err", err)
 	}
-}
-
-// The post method writes a voucher to the ledger, so that the voucher is paid even if the lease is cut. A
-// rejected voucher is not retried, because the lease has ended or the ledger already has a higher voucher.
-func (c *Collector) post(ctx context.Context, l *lease.Lease, v record.Signed[record.Voucher]) error {
-	if c.env.Post == nil {
-		return nil
-	}
-	err := c.env.Post(ctx, record.Entry{Kind: record.TypeVoucher, Idem: v.Ref(), Voucher: &v})
-	if ctx.Err() == nil && !wire.Is(err, wire.Unavailable) && !wire.Is(err, wire.Internal) {
-		l.MarkPosted(v.Value.N)
-	}
-	return err
 }
 
 // refreshReserve recomputes a lease's reserve from the top-ups that are proven to be in the ledger.

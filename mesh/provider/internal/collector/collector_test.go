@@ -39,7 +39,7 @@ func TestRunWithUnloggedLeaseIsAbandoned(t *testing.T) {
 				member := []record.Member{{}}
 				file := envtest.Signed(t, record.Mesh{Name: "x", Keepers: member, Gateways: member})
 				e := envtest.New(t, func(c *env.Config) { c.Open, c.File, c.MeshFile = envtest.Peer(keepers), file, file.Value })
-				c := New(e, func() bool { return false })
+				c := New(e)
 				ctx, cancel := context.WithCancelCause(t.Context())
 				defer cancel(nil)
 				terms := lease.Terms{Signed: envtest.Signed(t, record.Lease{Bid: envtest.Signed(t, record.Bid{})})}

@@ -97,13 +97,7 @@ func (e *Env) CanProve() bool { return len(e.File.Raw()) > 0 }
 // RetireSnapshots has snapshots deleted once no delivery of evidence holds them. It does nothing if this node is also
 // one of the job's gateways. Both roles then share one copy of each snapshot, and the gateway decides when it goes.
 func (e *Env) RetireSnapshots(gateways []record.NodeID, snapshots []record.Ref) {
-	switch {
-	case slices.Contains(gateways, e.ID):
-	case e.MeshFile.FeatureLevel() < record.LevelDelivery: // A later check may ask for a state without a draw.
-		for _, ref := range snapshots {
-			e.Blobs.MarkStale(ref)
-		}
-	default:
+	if !slices.Contains(gateways, e.ID) {
 		e.Blobs.Retire(snapshots...)
 	}
 }

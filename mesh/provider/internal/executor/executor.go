@@ -46,8 +46,6 @@ type Host interface {
 	OccupiedSlots() uint32
 	// BusyTime converts the nanoseconds that a lease's kernels have taken to the part that is due to its device.
 	BusyTime(l *lease.Lease, kernels uint64) uint64
-	// PaysOnlyReceipts reports whether the mesh is known to be at record.LevelBilling.
-	PaysOnlyReceipts() bool
 	// IsExact reports whether all of the devices have passed their self-test.
 	IsExact(record.DeviceSet) bool
 	SensorsOf(*lease.Lease) telemetry.Totals
@@ -132,7 +130,7 @@ func (ex *Executor) executeOnce(
 		run.senders.Wait() // wait for snapshot uploads, because a preempted run may still be sending its last one
 		if run.chain != nil {
 			_ = run.chain.finish() // The run is lost whether or not its last snapshot is paid.
-		} else if failed && ex.shouldWaive(life, run) {
+		} else if failed && run.shouldWaive() {
 			return ex.waive(run, body, why)
 		}
 		return wire.LeaseEvent{}, lease.Lost(why)
@@ -177,7 +175,7 @@ func (ex *Executor) executeOnce(
 	}
 	r := ex.receipt(l, run, body, res)
 	r.Outputs = blob.Sum(sealed)
-	r.Relaxed = isRelaxed(res) && (l.Job.Value.HasEvidence() || ex.meshLevel(life, l) >= record.LevelDevices)
+	r.Relaxed = isRelaxed(res)
 	r.Usage = run.billedUsage(res, interrupted)
 	if interrupted != nil {
 		r.End = record.NodeLost
@@ -213,23 +211,12 @@ func (r *run) shouldStartAgain() bool {
 
 // shouldWaive reports whether the tenant could be billed for a run whose device has failed, unless the provider waives
 // its vouchers. A run with a snapshot is billed only for the saved work, which the next attempt builds on.
-func (ex *Executor) shouldWaive(ctx context.Context, r *run) bool {
+func (r *run) shouldWaive() bool {
 	r.mu.Lock()
 	saved := r.latest != nil
 	r.mu.Unlock()
 	vouched := r.l.Payment().Claims.Paid.Amount > 0
-	return !saved && vouched && record.NodeLost.Waives(ex.meshLevel(ctx, r.l))
-}
-
-// meshLevel asks a lease's gateway for the mesh's feature level. It returns LevelBase if there is no answer.
-func (ex *Executor) meshLevel(ctx context.Context, l *lease.Lease) record.Level {
-	ctx, cancel := context.WithTimeout(ctx, env.GatewayTimeout)
-	defer cancel()
-	hello, err := wire.Greet(ctx, ex.env.Open, l.Supervisor().ID)
-	if err != nil {
-		return record.LevelBase
-	}
-	return hello.Level
+	return !saved && vouched
 }
 
 // waive returns the final event of a run that is lost, with a receipt that gives up all payment for it.

@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// From record.LevelBilling on, only work with a receipt is paid. An interrupted run therefore gets an interim receipt.
+// Only work with a receipt is paid, so an interrupted run gets an interim receipt.
 
 // interimUpload limits the upload that precedes an interim receipt, because the task is waiting for its next provider.
 // The gateway fetches whatever is missing then.
@@ -29,7 +29,7 @@ func (ex *Executor) interruption(ctx context.Context, l *lease.Lease) (interim b
 	case errors.Is(why, lease.ErrShuttingDown) && !l.IsAttended(ex.env.ID) && !ex.hasServed(l): // See JournalShutdown.
 		return false, why
 	}
-	return ex.host.PaysOnlyReceipts(), why
+	return true, why
 }
 
 // hasServed reports whether a run has already sent responses that would go unpaid if the task restarted under the same
@@ -49,7 +49,7 @@ func (r *run) billedUsage(res sandbox.Result, interrupted error) record.Usage {
 	r.mu.Unlock()
 	switch {
 	// A worker that is killed in its first second leaves no trace, and a bill that cannot be checked is not paid.
-	case res.Trace == nil && r.l.Job.Value.Check != record.Unchecked && r.ex.host.PaysOnlyReceipts():
+	case res.Trace == nil && r.l.Job.Value.Check != record.Unchecked:
 		u.Work = 0
 		return u.WithRent(rent, 0)
 	// All work is billed if nobody will redo it. A plain service has already sent its responses, and a gateway that has

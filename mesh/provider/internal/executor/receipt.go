@@ -31,13 +31,7 @@ func (ex *Executor) receipt(l *lease.Lease, r *run, body record.Body, res sandbo
 	if res.End == sandbox.Cancelled || res.End == sandbox.TimedOut {
 		x.Root = record.Ref{} // The transcript has no ending, so an audit or a challenge would find it false.
 	}
-	// If the run used the legacy WASI implementation, copy the version and exit code from the transcript. An audit
-	// would fail if the receipt and the transcript disagreed.
-	if res.LegacyWASI {
-		x.Ran = sandbox.WithLegacyWASI(x.Ran)
-	} else {
-		x.Exit = x.ExitCode()
-	}
+	x.Exit = x.ExitCode()
 	return x
 }
 
@@ -108,7 +102,7 @@ func (ex *Executor) uploadAndSign(
 		draws.Keep(ex.env, l, owed.Lease{Outputs: all})
 	}
 	// The gateway still pays, and fetches the outputs once it has space or is back.
-	if lease.IsOutOfSpace(err) || err != nil && !lease.IsRefusal(err) && ex.host.PaysOnlyReceipts() {
+	if lease.IsOutOfSpace(err) || err != nil && !lease.IsRefusal(err) {
 		why := "gateway is out of space"
 		if !lease.IsOutOfSpace(err) {
 			why = "the upload is incomplete"

@@ -16,11 +16,10 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A fakeHost is a provider without limits, in a mesh below record.LevelBilling.
+// A fakeHost is a provider without limits.
 type fakeHost struct{ Host }
 
-func (fakeHost) Limits() policy.Limits  { return policy.Limits{} }
-func (fakeHost) PaysOnlyReceipts() bool { return false }
+func (fakeHost) Limits() policy.Limits { return policy.Limits{} }
 
 // newExecutor returns an executor without workers. The callback is that of envtest.New.
 func newExecutor(t *testing.T, change func(*env.Config)) *Executor {

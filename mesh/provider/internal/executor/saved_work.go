@@ -21,7 +21,7 @@ import (
 // signSavedWork returns the interim receipt for a run up to a snapshot, after uploading its trace. It returns nil if
 // the gateway would not settle such a receipt. A service never gets one, because its trace must hold every response.
 func (r *run) signSavedWork(ctx context.Context, gateway record.NodeID, s record.Snapshot) (*wire.SavedWork, error) {
-	if r.body.Service || !r.settlesSavedWork(ctx) {
+	if r.body.Service {
 		return nil, nil
 	}
 	m, err := r.manifestAt(ctx, gateway, s)
@@ -46,17 +46,6 @@ func (r *run) signSavedWork(ctx context.Context, gateway record.NodeID, s record
 		return nil, err
 	}
 	return &wire.SavedWork{Receipt: signed, Manifest: sealed}, nil
-}
-
-// settlesSavedWork reports whether the mesh is at record.LevelDelivery. An older gateway would reject the receipt.
-func (r *run) settlesSavedWork(ctx context.Context) bool {
-	if r.ex.env.MeshFile.FeatureLevel() >= record.LevelDelivery {
-		return true
-	}
-	if r.level <= record.LevelBase { // A gateway that did not answer also yields this level.
-		r.level = r.ex.meshLevel(ctx, r.l)
-	}
-	return r.level >= record.LevelDelivery
 }
 
 // ownUsage returns the part of a snapshot's usage that earlier leases have not billed.

@@ -42,7 +42,6 @@ type snapshotState struct {
 	// contexts.
 	uploading *semaphore.Weighted
 	resender  sync.WaitGroup
-	level     record.Level // the mesh's level at the first upload, or zero; guarded by uploading
 }
 
 // A snapshotOutput stores a snapshot. If the store is full, it discards the snapshot instead of failing the run.

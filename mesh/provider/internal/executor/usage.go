@@ -13,10 +13,8 @@ func (ex *Executor) enter(l *lease.Lease, s wire.Stage) {
 }
 
 func (ex *Executor) reportActivity(l *lease.Lease, a wire.Activity) {
-	if ex.host.PaysOnlyReceipts() { // An older gateway would reject the field.
-		a.Sharing = ex.host.OccupiedSlots()
-		l.ReportActivity(a)
-	}
+	a.Sharing = ex.host.OccupiedSlots()
+	l.ReportActivity(a)
 }
 
 // Used meters the run's usage and reports its activity to the gateway. It returns false while the lease's payments do

@@ -23,7 +23,7 @@ type feed struct {
 	last        *wire.LeaseEvent // latest progress event
 	lastSent    time.Time        // when progress was last sent to listeners
 	saved       *wire.LeaseEvent // event for the latest snapshot; nil before the first
-	activity    *wire.Activity   // nil below record.LevelBilling; replaced, and never changed
+	activity    *wire.Activity   // replaced, and never changed
 	stdout      backlog.Log      // for listeners that are late or slow; emptied when the lease ends
 	relayed     backlog.Cursor   // the stdout that went with earlier signed leases
 	metrics     []*series        // in the order of their first reports

@@ -20,9 +20,7 @@ const RedeemAfter = account.CancelGrace / 2
 type Payment struct {
 	Claims  account.PaymentState
 	Voucher record.Signed[record.Voucher] // the last one accepted
-	// Posted is the sequence number of the highest voucher that this node has posted to the ledger.
-	Posted  uint32
-	Reserve record.Amount // credits set aside for the lease, including top-ups.
+	Reserve record.Amount                 // credits set aside for the lease, including top-ups.
 	// Short is set when a voucher is for more than the credits known to be set aside for the lease. The ledger
 	// may then have a top-up that this node has not seen yet.
 	Short   bool
@@ -110,13 +108,6 @@ func (l *Lease) Payment() Payment {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.payment
-}
-
-// MarkPosted records that the voucher with a sequence number need not be posted to the ledger again.
-func (l *Lease) MarkPosted(n uint32) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.payment.Posted = n
 }
 
 // NoteCancellation records that the ledger has a cancellation of the job, and returns when that was first seen.

@@ -82,7 +82,7 @@ func (u *Set) List() (list []record.NodeID) {
 func (u *Set) Choose(ctx context.Context, m record.Mesh) []record.NodeID {
 	all := wire.IDs(m.Gateways)
 	if !slices.Equal(all, u.surveyed) || time.Now().After(u.nextSurvey) {
-		ranking, next := u.survey(ctx, all, m.FeatureLevel())
+		ranking, next := u.survey(ctx, all)
 		u.surveyed, u.nextSurvey = all, time.Now().Add(next)
 		u.mu.Lock()
 		u.ranking = ranking
@@ -107,37 +107,31 @@ func (u *Set) Choose(ctx context.Context, m record.Mesh) []record.NodeID {
 }
 
 // survey greets the gateways and ranks them by round-trip time. It also returns the time until the next survey. The
-// ranking is nil below LevelFailover, where a gateway's release may know only its own providers.
-func (u *Set) survey(
-	ctx context.Context, all []record.NodeID, level record.Level,
-) (ranking []record.NodeID, next time.Duration) {
+// ranking is nil if the provider can connect to all of them.
+func (u *Set) survey(ctx context.Context, all []record.NodeID) (ranking []record.NodeID, next time.Duration) {
 	next = surveyEvery + rand.N(surveyEvery)
 	if len(all) <= wire.MaxUplinks || u.endpoint == nil {
 		return nil, next
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	levels := make([]record.Level, len(all))
+	answered := make([]bool, len(all))
 	var greetings sync.WaitGroup
 	for i, id := range all {
 		greetings.Go(func() {
-			if rep, err := wire.Greet(ctx, u.open, id); err == nil {
-				levels[i] = rep.Level
-			}
+			_, err := wire.Greet(ctx, u.open, id)
+			answered[i] = err == nil
 		})
 	}
 	greetings.Wait()
 	rtts := map[record.NodeID]time.Duration{}
 	for i, id := range all {
-		if rtt, ok := u.endpoint.RTT(id); ok && levels[i] > 0 {
+		if rtt, ok := u.endpoint.RTT(id); ok && answered[i] {
 			rtts[id] = rtt
 		}
 	}
 	if len(rtts) < wire.MaxUplinks {
 		next = surveyRetry
-	}
-	if max(slices.Max(levels), level) < record.LevelFailover {
-		return nil, next
 	}
 	return rankGateways(u.self, all, rtts), next
 }

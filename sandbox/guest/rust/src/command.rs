@@ -20,9 +20,8 @@ impl Operand {
         Operand { kind, ..self }
     }
 
-    /// Returns the operand with the type MXFP4, and makes the module ask for a kernel table that has it.
+    /// Returns the operand with the type MXFP4.
     pub fn mxfp4(self) -> Operand {
-        crate::require_version7();
         self.typed(abi::TYPE_MXFP4)
     }
 

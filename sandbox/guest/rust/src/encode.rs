@@ -1,23 +1,13 @@
-//! The versions of the kernel table, and the helpers of the generated builders.
+//! The helpers of the generated builders.
 
 use crate::op::Distribution;
 use crate::{Operand, TYPE_F32, TYPE_I32};
 
-/// Makes the module ask for at least version 6 of the kernel table. It does nothing at run time, but
-/// links a marker into the module. The builders call it for the kernels that need it.
-pub fn require_version6() {
-    link("MESH_KERNELS:needs=6")
-}
+/// Does nothing, because every new job has version 6 of the kernel table.
+pub fn require_version6() {}
 
-/// Like [`require_version6`], for version 7.
-pub fn require_version7() {
-    link("MESH_KERNELS:needs=7")
-}
-
-/// Keeps the marker in the binary, because the compiler may not remove a volatile read.
-fn link(marker: &'static str) {
-    unsafe { std::ptr::read_volatile(&marker.as_ptr()) };
-}
+/// Does nothing, because every new job has version 7 of the kernel table.
+pub fn require_version7() {}
 
 /// Replaces only the type F32, so that the device still refuses an operand of a conflicting type.
 pub fn default_type(o: Operand, kind: u8) -> Operand {

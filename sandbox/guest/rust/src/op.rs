@@ -875,7 +875,6 @@ impl GemmGGUFBack {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::GEMM_GGUF_BACK, ..Command::default() };
         c.dst = self.dst;
         c.a = self.grad_out;
@@ -913,7 +912,6 @@ impl GemmAffine {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::GEMM_AFFINE, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -1274,7 +1272,6 @@ impl RMSNormBackData {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version7();
         let mut c = Command { op: abi::RMSNORM_BACK_DATA, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -1505,7 +1502,6 @@ impl Expression {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::EXPRESSION, ..Command::default() };
         c.dst = self.dst;
         c.a = self.a;
@@ -2108,7 +2104,6 @@ impl AttentionSinks {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::ATTENTION_SINKS, ..Command::default() };
         c.dst = self.dst;
         c.a = self.queries;
@@ -2180,7 +2175,6 @@ impl SDPA {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version7();
         let mut c = Command { op: abi::SDPA, ..Command::default() };
         c.dst = self.dst;
         c.a = self.queries;
@@ -2260,7 +2254,6 @@ impl SDPABack {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version7();
         let mut c = Command { op: abi::SDPA_BACK, ..Command::default() };
         c.dst = self.dst;
         c.a = self.queries;
@@ -2313,7 +2306,6 @@ impl Rotary {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version7();
         let mut c = Command { op: abi::ROTARY, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -2700,7 +2692,6 @@ impl Im2col {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::IM2COL, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -2752,7 +2743,6 @@ impl Col2im {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::COL2IM, ..Command::default() };
         c.dst = self.dst;
         c.a = self.grad_out;
@@ -2915,7 +2905,6 @@ impl GroupBy {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::GROUP_BY, ..Command::default() };
         c.dst = default_type(self.dst, abi::TYPE_I32);
         c.c = self.sorted_values;
@@ -2953,7 +2942,6 @@ impl GemmGrouped {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::GEMM_GROUPED, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -2995,7 +2983,6 @@ impl GemmExperts {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version7();
         let mut c = Command { op: abi::GEMM_EXPERTS, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -3034,7 +3021,6 @@ impl CausalConv {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::CAUSAL_CONV, ..Command::default() };
         c.dst = self.dst;
         c.a = self.x;
@@ -3075,7 +3061,6 @@ impl DeltaRule {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version6();
         let mut c = Command { op: abi::DELTA_RULE, ..Command::default() };
         c.dst = self.dst;
         c.a = self.qkv;
@@ -3126,7 +3111,6 @@ impl GemmRotated {
     #[inline]
     #[must_use]
     pub fn command(self) -> Command {
-        require_version7();
         let mut c = Command { op: abi::GEMM_ROTATED, ..Command::default() };
         c.dst = self.dst;
         c.a = self.a;
