@@ -6,9 +6,6 @@ import "strings"
 // behaviour of a WASI call changes.
 const WASIVersion = ", wasi 2"
 
-// WithLegacyWASI returns the version string of a run that uses wazero's WASI implementation instead of the engine's.
-func WithLegacyWASI(versions string) string { return strings.TrimSuffix(versions, WASIVersion) }
-
 // wasi maps each WASI preview 1 function to its signature: parameter types, ">" and result types, in the Wasm binary
 // encoding.
 var wasi = func() map[string]string {

@@ -126,7 +126,7 @@ type File struct {
 type Open struct {
 	FD       uint32 `cbor:"1,keyasint"`
 	Inode    uint64 `cbor:"2,keyasint"`
-	Path     string `cbor:"3,keyasint"` // path with which the guest opened the descriptor
+	Path     string `cbor:"3,keyasint"` // always empty; the encoding keeps it, because commitments cover it
 	Position int64  `cbor:"4,keyasint,omitempty"`
 	Append   bool   `cbor:"5,keyasint,omitempty"`
 	Reads    bool   `cbor:"6,keyasint,omitempty"`

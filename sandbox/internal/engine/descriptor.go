@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	esys "github.com/tetratelabs/wazero/experimental/sys"
-
 	"idlemesh/sandbox/snapshot"
 )
 
@@ -76,9 +74,9 @@ const firstFile = 4
 
 // A descriptor is an open stream, file or directory.
 type descriptor struct {
-	preopen uint8     // zero if the guest opened it
-	node    *node     // nil for a stream
-	open    esys.File // nil for a preopened descriptor
+	preopen uint8  // zero if the guest opened it
+	node    *node  // nil for a stream
+	open    handle // nil for a preopened descriptor
 	flags   uint16
 	// These are bit sets of the WASI rights that the guest has given up. The first applies to this descriptor. The
 	// second applies to files opened through this descriptor, if it is a directory.
@@ -280,7 +278,7 @@ func (f *fileSystem) restoreDescriptors(list []snapshot.Open, byInode map[uint64
 			if d.open, err = f.restoreOpenFile(x, byInode[x.Inode]); err != nil {
 				return err
 			}
-			d.node = nodeOf(d.open)
+			d.node = d.open.opened()
 		}
 		d.flags, d.dropped, d.withheld = x.Flags, x.Dropped, x.Withheld
 		if x.Listing != "" {
@@ -289,14 +287,4 @@ func (f *fileSystem) restoreDescriptors(list []snapshot.Open, byInode map[uint64
 		f.fds = append(append(f.fds, make([]*descriptor, int(x.FD)-len(f.fds))...), d)
 	}
 	return nil
-}
-
-func nodeOf(open esys.File) *node {
-	switch o := open.(type) {
-	case *openFile:
-		return o.node
-	case *openDir:
-		return o.node
-	}
-	panic("unexpected type of open file")
 }

@@ -8,7 +8,6 @@ import (
 	"strconv"
 
 	esys "github.com/tetratelabs/wazero/experimental/sys"
-	"github.com/tetratelabs/wazero/sys"
 )
 
 // decimal formats n in base 10.
@@ -28,9 +27,8 @@ func (n *node) ordered() []string {
 	return names
 }
 
-// openEntry opens the node at p, creating a file if the open flags ask for it. The path parameter is needed only by
-// runs that use legacy WASI.
-func (f *fileSystem) openEntry(p dirEntry, path string, flag esys.Oflag) (_ esys.File, errno esys.Errno) {
+// openEntry opens the node at p, creating a file if the open flags ask for it.
+func (f *fileSystem) openEntry(p dirEntry, flag esys.Oflag) (_ handle, errno esys.Errno) {
 	if f.open >= maxOpen {
 		return nil, f.fail(errnoMFILE)
 	}
@@ -46,9 +44,9 @@ func (f *fileSystem) openEntry(p dirEntry, path string, flag esys.Oflag) (_ esys
 	f.open++
 	n.opens++
 	if n.isDir() {
-		return &openDir{fs: f, node: n, path: path}, 0
+		return &openNode{fs: f, node: n}, 0
 	}
-	o := &openFile{fs: f, node: n, path: path, append: flag&esys.O_APPEND != 0,
+	o := &openFile{fs: f, node: n, append: flag&esys.O_APPEND != 0,
 		reads: flag&esys.O_WRONLY == 0, writes: writing(flag)}
 	if flag&esys.O_TRUNC != 0 {
 		n.resize(0)
@@ -80,30 +78,22 @@ func mayOpen(p dirEntry, flag esys.Oflag) esys.Errno {
 	return 0
 }
 
-// openNode holds the state that open files and open directories share.
+// A handle is an *openFile, or the *openNode of a directory.
+type handle interface {
+	Close() esys.Errno
+	opened() *node
+}
+
+// An openNode is an open directory, and the part of an open file that does not depend on its contents.
 type openNode struct {
 	fs     *fileSystem
 	node   *node
-	path   string // path that was used to open the node
 	closed bool
 }
 
-// Dev implements sys.File.
-func (o *openNode) Dev() (uint64, esys.Errno) { return 1, 0 }
+func (o *openNode) opened() *node { return o.node }
 
-// Ino implements sys.File.
-func (o *openNode) Ino() (sys.Inode, esys.Errno) { return o.node.ino, 0 }
-
-// Stat implements sys.File.
-func (o *openNode) Stat() (sys.Stat_t, esys.Errno) { return o.node.stat(), 0 }
-
-// Datasync implements sys.File.
-func (o *openNode) Datasync() esys.Errno { return 0 }
-
-// Utimens implements sys.File.
-func (o *openNode) Utimens(atime, mtime int64) esys.Errno { return o.node.utimens(atime, mtime) }
-
-// Close implements sys.File.
+// Close ends the handle, which frees a file that is unlinked and has no other.
 func (o *openNode) Close() esys.Errno {
 	if o.closed {
 		return esys.EBADF
@@ -115,55 +105,12 @@ func (o *openNode) Close() esys.Errno {
 	return 0
 }
 
-// offset is an alias for int64 that silences a go vet warning. Without it, vet would complain that the Seek methods
-// of sys.File do not match io.Seeker.
+// offset is an alias for int64 that silences a go vet warning. Without it, vet would complain that openFile.Seek
+// does not match io.Seeker.
 type offset = int64
-
-// An openDir is an open directory. It lists the entries that existed when the listing began.
-type openDir struct {
-	esys.DirFile
-	openNode
-	left  []string
-	begun bool
-}
-
-// Sync implements sys.File. There is nothing to flush, so it only notes which file was synced. The snapshot code for
-// wazero's WASI relies on this to find out which file each descriptor refers to.
-func (d *openDir) Sync() esys.Errno {
-	d.fs.synced = d
-	return 0
-}
-
-// Seek implements sys.File. It only supports rewinding to the start.
-func (d *openDir) Seek(offset offset, whence int) (int64, esys.Errno) {
-	if offset != 0 || whence != io.SeekStart {
-		return 0, esys.EINVAL
-	}
-	d.begun = false
-	return 0, 0
-}
 
 // direntSize is the size in bytes of a WASI directory entry, excluding its name.
 const direntSize = 24
-
-// Readdir implements sys.File.
-func (d *openDir) Readdir(n int) (list []esys.Dirent, _ esys.Errno) {
-	if !d.begun {
-		d.left, d.begun = d.node.names(), true
-	}
-	if n <= 0 {
-		n = math.MaxInt
-	}
-	for len(d.left) > 0 && len(list) < n {
-		name := d.left[0]
-		d.left = d.left[1:]
-		if k := d.node.children[name]; k != nil {
-			d.fs.run.sys.moved += uint64(len(name)) + direntSize
-			list = append(list, esys.Dirent{Ino: k.ino, Name: name, Type: k.stat().Mode.Type()})
-		}
-	}
-	return list, 0
-}
 
 // An openFile is a file with its own position.
 type openFile struct {
@@ -173,41 +120,14 @@ type openFile struct {
 	reads, writes bool
 }
 
-// Sync implements sys.File. See openDir.Sync.
-func (o *openFile) Sync() esys.Errno {
-	o.fs.synced = o
-	return 0
-}
-
-// IsDir implements sys.File.
-func (o *openFile) IsDir() (bool, esys.Errno) { return false, 0 }
-
-// IsAppend implements sys.File.
-func (o *openFile) IsAppend() bool { return o.append }
-
-// SetAppend implements sys.File.
-func (o *openFile) SetAppend(on bool) esys.Errno {
-	o.append = on
-	return 0
-}
-
-// IsNonblock implements sys.PollableFile.
-func (o *openFile) IsNonblock() bool { return false }
-
-// SetNonblock implements sys.PollableFile: nothing here blocks.
-func (o *openFile) SetNonblock(bool) esys.Errno { return 0 }
-
-// Poll implements sys.PollableFile.
-func (o *openFile) Poll(esys.Pflag, int32) (bool, esys.Errno) { return true, 0 }
-
-// Read implements sys.File.
+// Read reads at the position, and advances it.
 func (o *openFile) Read(p []byte) (int, esys.Errno) {
 	n, errno := o.Pread(p, o.pos)
 	o.pos += int64(n)
 	return n, errno
 }
 
-// Pread implements sys.File.
+// Pread reads at an offset.
 func (o *openFile) Pread(p []byte, off int64) (int, esys.Errno) {
 	switch {
 	case o.closed || !o.reads:
@@ -233,7 +153,7 @@ func (o *openFile) Pread(p []byte, off int64) (int, esys.Errno) {
 	return len(p), 0
 }
 
-// Seek implements sys.File.
+// Seek sets the position.
 func (o *openFile) Seek(offset offset, whence int) (int64, esys.Errno) {
 	var base int64
 	switch whence {
@@ -252,7 +172,7 @@ func (o *openFile) Seek(offset offset, whence int) (int64, esys.Errno) {
 	return o.pos, 0
 }
 
-// Write implements sys.File.
+// Write writes at the position or appends, and advances the position.
 func (o *openFile) Write(p []byte) (int, esys.Errno) {
 	if o.append {
 		o.pos = o.node.size
@@ -262,7 +182,7 @@ func (o *openFile) Write(p []byte) (int, esys.Errno) {
 	return n, errno
 }
 
-// Pwrite implements sys.File.
+// Pwrite writes at an offset.
 func (o *openFile) Pwrite(p []byte, off int64) (int, esys.Errno) {
 	switch {
 	case o.closed || !o.writes:
@@ -279,7 +199,7 @@ func (o *openFile) Pwrite(p []byte, off int64) (int, esys.Errno) {
 	return len(p), 0
 }
 
-// Truncate implements sys.File.
+// Truncate sets the file's size.
 func (o *openFile) Truncate(size int64) esys.Errno {
 	was := o.node.size
 	switch {
@@ -294,6 +214,3 @@ func (o *openFile) Truncate(size int64) esys.Errno {
 	o.node.mtime = o.fs.run.now()
 	return 0
 }
-
-// Readdir implements sys.File.
-func (o *openFile) Readdir(int) ([]esys.Dirent, esys.Errno) { return nil, esys.ENOTDIR }

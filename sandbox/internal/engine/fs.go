@@ -27,21 +27,16 @@ const (
 // A fileSystem is the guest's root directory. It contains /in (read-only), /out, /tmp and, if the run has secrets,
 // /run/secrets. It has no links, so no path can escape it. Only the run's goroutine may use it.
 type fileSystem struct {
-	esys.UnimplementedFS
-	run    *run
-	root   *node
-	out    *node
-	next   uint64 // last inode number assigned
-	count  int    // nodes that the guest has created
-	open   int
-	held   uint64 // bytes allocated for file contents
-	cache  blockCache
-	pages  pageCache
-	fds    []*descriptor // indexed by descriptor number; nil entries are free
-	legacy *legacy       // nil unless the run uses wazero's WASI
-	// These two fields give the snapshot code indirect access to wazero's private descriptor table. The first is the
-	// file on which Sync was last called. The second is the file that the next OpenFile call will return.
-	synced, reopen esys.File
+	run   *run
+	root  *node
+	out   *node
+	next  uint64 // last inode number assigned
+	count int    // nodes that the guest has created
+	open  int
+	held  uint64 // bytes allocated for file contents
+	cache blockCache
+	pages pageCache
+	fds   []*descriptor // indexed by descriptor number; nil entries are free
 	// errno overrides the result of the current call, for errors that wazero's Errno type cannot express.
 	errno uint32
 }

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	esys "github.com/tetratelabs/wazero/experimental/sys"
-
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/snapshot"
 )
@@ -108,7 +106,7 @@ func (f *fileSystem) restoreNode(x snapshot.File, parent *node) (*node, error) {
 }
 
 // restoreOpenFile recreates the open file that o describes.
-func (f *fileSystem) restoreOpenFile(o snapshot.Open, n *node) (esys.File, error) {
+func (f *fileSystem) restoreOpenFile(o snapshot.Open, n *node) (handle, error) {
 	if n == nil {
 		n = f.root.inode(o.Inode) // an input or a read-only directory
 	}
@@ -120,9 +118,9 @@ func (f *fileSystem) restoreOpenFile(o snapshot.Open, n *node) (esys.File, error
 	}
 	f.open++
 	n.opens++
-	open := openNode{fs: f, node: n, path: o.Path}
+	open := openNode{fs: f, node: n}
 	if n.isDir() {
-		return &openDir{openNode: open}, nil
+		return &open, nil
 	}
 	return &openFile{openNode: open, pos: o.Position, append: o.Append, reads: o.Reads, writes: o.Writes}, nil
 }

@@ -62,6 +62,26 @@ func newTree(t testing.TB, h sandbox.Host, inputs map[string]sandbox.Input) (*fi
 	return f, err
 }
 
+// entry resolves a path that must be valid.
+func entry(t *testing.T, f *fileSystem, path string) dirEntry {
+	t.Helper()
+	p, errno := resolve(f.root, path)
+	if errno != 0 {
+		t.Fatalf("%s: errno %d", path, errno)
+	}
+	return p
+}
+
+func openPath(t *testing.T, f *fileSystem, path string, flag esys.Oflag) *openFile {
+	t.Helper()
+	h, errno := f.openEntry(entry(t, f, path), flag)
+	o, isFile := h.(*openFile)
+	if !isFile {
+		t.Fatalf("%s: %v", path, errno)
+	}
+	return o
+}
+
 func TestInputPathsAreValidated(t *testing.T) {
 	for name, tc := range map[string]struct {
 		path  string
@@ -120,10 +140,7 @@ func TestReadAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	readAll := func(path string) ([]byte, esys.Errno) {
-		o, errno := f.OpenFile(path, esys.O_RDONLY, 0)
-		if errno != 0 {
-			t.Fatal(errno)
-		}
+		o := openPath(t, f, path, esys.O_RDONLY)
 		defer o.Close()
 		b := make([]byte, len(pack)+1)
 		n, errno := o.Read(b)
@@ -153,43 +170,46 @@ func TestReadAhead(t *testing.T) {
 
 // step performs one fuzzed operation on the file system. The three bytes select the operation and its arguments. If
 // the operation opens a file, the file is appended to the given slice.
-func step(f *fileSystem, open *[]esys.File, op, a, b byte) {
+func step(f *fileSystem, open *[]handle, op, a, b byte) {
 	names := []string{"out/a", "out/b", "out/d", "out/d/x", "out/d/e", "out/d/e/y", "tmp/a", "tmp/d",
 		"tmp/d/x", "in/i", "", "in",
 		"out", "tmp", "../x", "out/a/", "out/d/", "out/" + strings.Repeat("n", 300), "out/\xff", "nowhere/x"}
-	p, q := names[int(a)%len(names)], names[int(b)%len(names)]
+	p, errFrom := resolve(f.root, names[int(a)%len(names)])
+	q, errTo := resolve(f.root, names[int(b)%len(names)])
 	flags := []esys.Oflag{esys.O_RDONLY, esys.O_RDWR | esys.O_CREAT, esys.O_WRONLY | esys.O_TRUNC,
 		esys.O_RDWR | esys.O_CREAT | esys.O_EXCL,
 		esys.O_DIRECTORY, esys.O_RDWR | esys.O_APPEND}
-	var file esys.File
-	if len(*open) > 0 {
-		file = (*open)[int(a)%len(*open)]
-	}
-	switch op % 12 {
-	case 0, 1:
-		if o, errno := f.OpenFile(p, flags[int(b)%len(flags)], 0); errno == 0 {
+	switch op %= 12; {
+	case op > 6 && len(*open) > 0:
+		applyFileOp((*open)[int(a)%len(*open)], op, b)
+	case errFrom != 0:
+	case op <= 1:
+		if o, errno := f.openEntry(p, flags[int(b)%len(flags)]); errno == 0 {
 			*open = append(*open, o)
 		}
-	case 2:
-		f.Mkdir(p, 0)
-	case 3:
-		f.Unlink(p)
-	case 4:
-		f.Rmdir(p)
-	case 5:
-		f.Rename(p, q)
-	case 6:
-		f.Stat(p)
-		f.Utimens(p, 1, 2)
-	default:
-		if file != nil {
-			applyFileOp(file, op, b)
+	case op == 2:
+		f.mkdir(p)
+	case op == 3:
+		f.unlink(p)
+	case op == 4:
+		f.rmdir(p)
+	case op == 5 && errTo == 0 && mayRename(p, q) == 0 && p.node != q.node:
+		if f.rename(p, q) == 0 {
+			p.node.updateLocation(q)
 		}
+	case op == 6 && p.node != nil:
+		p.node.stat()
+		p.node.utimens(1, 2)
 	}
 }
 
-func applyFileOp(file esys.File, op, b byte) {
-	switch op % 12 {
+func applyFileOp(h handle, op, b byte) {
+	file, isFile := h.(*openFile)
+	if !isFile || op == 11 {
+		h.Close()
+		return
+	}
+	switch op {
 	case 7:
 		file.Write(make([]byte, int(b)*300))
 	case 8:
@@ -199,9 +219,6 @@ func applyFileOp(file esys.File, op, b byte) {
 	case 10:
 		file.Seek(int64(int8(b)), int(b)%4)
 		file.Read(make([]byte, 100))
-		file.Readdir(3)
-	case 11:
-		file.Close()
 	}
 }
 
@@ -215,7 +232,7 @@ func FuzzFileSystem(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var open []esys.File
+		var open []handle
 		for ; len(ops) >= 3; ops = ops[3:] {
 			step(fs, &open, ops[0], ops[1], ops[2])
 		}
@@ -231,17 +248,15 @@ func FuzzFileSystem(f *testing.F) {
 
 // empty removes everything below path.
 func empty(t *testing.T, f *fileSystem, path string) {
-	n, errno := f.find(path)
-	if errno != 0 {
-		t.Fatal(errno)
-	}
+	n := entry(t, f, path).node
 	for _, name := range n.names() {
 		p := path + "/" + name
+		var errno esys.Errno
 		if n.children[name].isDir() {
 			empty(t, f, p)
-			errno = f.Rmdir(p)
+			errno = f.rmdir(entry(t, f, p))
 		} else {
-			errno = f.Unlink(p)
+			errno = f.unlink(entry(t, f, p))
 		}
 		if errno != 0 {
 			t.Errorf("remove %s/%s: %v", path, name, errno)

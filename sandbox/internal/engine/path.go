@@ -233,13 +233,13 @@ func pathOpen(c call) errno {
 	case fileType(p.node) == typeDir && how&(openCreate|openTruncate) != 0:
 		mode |= esys.O_RDWR // create and truncate imply writing, which fails on a directory
 	}
-	open, err := c.fs.openEntry(p, "", mode)
+	open, err := c.fs.openEntry(p, mode)
 	if err != 0 {
 		return c.fs.toErrno(err)
 	}
 	withheld := c.fs.fds[c.u32(0)].withheld
 	le.PutUint32(result, c.fs.insert(&descriptor{
-		node: nodeOf(open), open: open, flags: uint16(flags), dropped: withheld, withheld: withheld,
+		node: open.opened(), open: open, flags: uint16(flags), dropped: withheld, withheld: withheld,
 	}))
 	return 0
 }

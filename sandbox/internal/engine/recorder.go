@@ -90,7 +90,7 @@ func (t *recorder) openReplay(own transcript.Header) error {
 		return err
 	}
 	switch {
-	case !t.r.adoptVersion(h.Ran):
+	case h.Ran != t.r.eng.cfg.Ran:
 		return fmt.Errorf("the transcript was recorded by %s, but this node runs %s, which may behave differently",
 			h.Ran, own.Ran)
 	case h.Module != own.Module:

@@ -30,7 +30,7 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	case s.Module != m.hash:
 		return fmt.Errorf("%w of this module; it was taken from module %x", snapshot.ErrFormat, s.Module)
 	// Every release that commits to its states counts fuel alike, and an export need not count it as the provider did.
-	case !r.tracer.commits() && !r.adoptVersion(s.Ran) && !r.spec.Export:
+	case !r.tracer.commits() && s.Ran != r.eng.cfg.Ran && !r.spec.Export:
 		return fmt.Errorf("the snapshot was taken by %s, but this node runs %s", s.Ran, r.eng.cfg.Ran)
 	case s.Guest > 0:
 		return fmt.Errorf("%w: the file is a checkpoint that the module wrote itself", snapshot.ErrFormat)
@@ -57,7 +57,7 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	if err := r.sys.random.UnmarshalBinary(s.Random); err != nil {
 		return err
 	}
-	if err := r.restoreContents(ctx, in, g, s); err != nil {
+	if err := r.restoreContents(in, g, s); err != nil {
 		return err
 	}
 	if err := r.restoreRequests(s); err != nil {
@@ -78,16 +78,13 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 }
 
 // restoreContents restores memory, streams, files and device buffers, in snapshot order.
-func (r *run) restoreContents(ctx context.Context, in *snapshot.Reader, g api.Module, s snapshot.State) error {
+func (r *run) restoreContents(in *snapshot.Reader, g api.Module, s snapshot.State) error {
 	if err := r.grow(g, s.Memory); err != nil {
 		return err
 	}
 	files, byInode, err := r.sys.fs.restoreTree(s.Files, s.Inode)
-	if err == nil && r.sys.fs.legacy == nil {
+	if err == nil {
 		err = r.sys.fs.restoreDescriptors(s.Open, byInode)
-	} else if err == nil {
-		// Reopening files overwrites guest memory, so it must come before restoreMemory.
-		err = r.sys.fs.legacy.reopen(ctx, g, s.Open, byInode)
 	}
 	if err == nil {
 		err = r.restoreMemory(in, g, s)

@@ -16,7 +16,6 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/experimental"
-	"github.com/tetratelabs/wazero/experimental/sysfs"
 	"github.com/tetratelabs/wazero/sys"
 
 	"idlemesh/gpu/kernel"
@@ -162,7 +161,6 @@ func (e *Engine) Run(ctx context.Context, s sandbox.Spec, h sandbox.Host, contro
 	}()
 	res = r.do()
 	res.Usage = r.sinceResume(res.Usage)
-	res.LegacyWASI = r.sys.fs != nil && r.sys.fs.legacy != nil
 	return res
 }
 
@@ -354,14 +352,9 @@ func (r *run) instantiate(ctx context.Context, m *module, cfg wazero.ModuleConfi
 }
 
 func (r *run) config() (wazero.ModuleConfig, error) {
-	mount, ok := wazero.NewFSConfig().(sysfs.FSConfig)
-	if !ok {
-		return nil, errors.New("wazero does not support mounting a custom file system")
-	}
 	cfg := wazero.NewModuleConfig().WithName("").WithStartFunctions().
 		WithArgs(append([]string{"module"}, r.spec.Args...)...).
 		WithStdout(r.sys.out.stdout).WithStderr(r.sys.out.stderr).
-		WithFSConfig(mount.WithSysFSMount(r.sys.fs, "/")).
 		WithWalltime(r.wall, sys.ClockResolution(tick)).
 		WithNanotime(r.monotonic, sys.ClockResolution(tick)).
 		WithNanosleep(r.sleep).WithRandSource(randomReader{r})

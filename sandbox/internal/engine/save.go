@@ -135,7 +135,7 @@ func (r *run) state(ctx context.Context, m *module, g api.Module) (snapshot.Stat
 // guestState returns the run's snapshot State without its streams and its log. It also returns the file system nodes
 // that hold the file contents, in the same order as State.Files.
 func (r *run) guestState(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
-	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
+	s = snapshot.State{Ran: r.eng.cfg.Ran, Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
 		Full:    r.events.log.full,
 		Metrics: r.events.metrics, Refusal: r.gpu.lastError, Asked: r.mem.failedSize, Inode: r.sys.fs.next,
 		Trace: r.tracer.save()}
@@ -156,11 +156,7 @@ func (r *run) guestState(ctx context.Context, m *module, g api.Module) (s snapsh
 		}
 	}
 	var unlinked []*node
-	if r.sys.fs.legacy == nil {
-		s.Open, unlinked = r.sys.fs.saveDescriptors()
-	} else if s.Open, unlinked, err = r.sys.fs.legacy.descriptors(ctx, g); err != nil {
-		return s, nil, err
-	}
+	s.Open, unlinked = r.sys.fs.saveDescriptors()
 	s.Files, files = r.sys.fs.list(unlinked)
 	if r.life.acc != nil {
 		held := r.gpu.device.Save()

@@ -40,10 +40,10 @@ func TestSpilledFilesMatchAModel(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.run.eng.cfg.Files = 5 * chunk
-	var open [files]esys.File
+	var open [files]*openFile
 	var model [files][]byte
 	for i := range open {
-		open[i], _ = f.OpenFile(fmt.Sprint("tmp/", i), esys.O_RDWR|esys.O_CREAT, 0)
+		open[i] = openPath(t, f, fmt.Sprint("tmp/", i), esys.O_RDWR|esys.O_CREAT)
 	}
 	resize := func(i, size int) {
 		model[i] = append(model[i], make([]byte, max(size-len(model[i]), 0))...)[:size]
@@ -77,7 +77,7 @@ func TestSpilledFilesMatchAModel(t *testing.T) {
 	}
 	for i, file := range open {
 		var saved bytes.Buffer
-		n, _ := f.find(fmt.Sprint("tmp/", i))
+		n := entry(t, f, fmt.Sprint("tmp/", i)).node
 		if err := n.copyTo(&saved); err != nil || !bytes.Equal(saved.Bytes(), model[i]) {
 			t.Errorf("the snapshot of file %d differs: %v", i, err)
 		}

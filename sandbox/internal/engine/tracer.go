@@ -264,7 +264,7 @@ func (t *tracer) finish(res *sandbox.Result) {
 	s.Cut = s.Cut || res.End == sandbox.Cancelled || res.End == sandbox.TimedOut || t.r.shortage.ended
 	s.Constrained = s.Constrained || t.r.isConstrained()
 	res.Comparison = t.comparison
-	res.Trace, res.Ran = &s, t.r.ran()
+	res.Trace, res.Ran = &s, t.r.eng.cfg.Ran
 	if t.again != nil && t.again.Probe.Last() > 0 {
 		res.Answer = &t.answer
 	}

@@ -22,13 +22,11 @@ func (e *Engine) linkWASI(ctx context.Context) error {
 		return err
 	}
 	b := e.rt.NewHostModuleBuilder(wasi_snapshot_preview1.ModuleName)
-	e.wasi = map[string]api.GoModuleFunction{}
 	for name, def := range compiled.ExportedFunctions() {
 		body, ok := def.GoFunction().(api.GoModuleFunction)
 		if !ok {
 			return fmt.Errorf("WASI function %s has no implementation", name)
 		}
-		e.wasi[name] = body
 		b.NewFunctionBuilder().WithGoModuleFunction(wrapWASI(name, body), def.ParamTypes(), def.ResultTypes()).
 			WithName(name).Export(name)
 	}
@@ -47,12 +45,9 @@ func wrapWASI(name string, body api.GoModuleFunction) api.GoModuleFunc {
 				return
 			}
 		}
-		switch {
-		case r.sys.fs.legacy != nil:
-			r.sys.fs.legacy.call(ctx, name, m, stack)
-		case own != nil:
+		if own != nil {
 			stack[0] = uint64(own(call{r, r.sys.fs, m.Memory(), stack}))
-		default:
+		} else {
 			body.Call(ctx, m, stack)
 		}
 		r.charge(r.sys.moved / sandbox.BytesPerFuel)
