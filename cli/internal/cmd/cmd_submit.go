@@ -20,7 +20,6 @@ func (t commands) submitCommand() *cli.Command {
 				"its keys are flag names, and command-line flags override them",
 		},
 		&cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout, proof.tlog and job.yaml to `DIR`"},
-		&cli.BoolFlag{Name: "wait", Hidden: true}, // Waiting is the default.
 		&cli.BoolFlag{Name: "detach", Usage: "Print the job ID and return without waiting"},
 		&cli.BoolFlag{
 			Name: "service",

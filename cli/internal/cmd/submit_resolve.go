@@ -22,9 +22,6 @@ func (t commands) resolveSubmission(c *cli.Context) (submission, error) {
 			return submission{}, err
 		}
 	}
-	if c.Bool("wait") && c.Bool("detach") {
-		return submission{}, term.Usage("", "submit: --wait and --detach are mutually exclusive")
-	}
 	if c.Bool("detach") && c.String("output-dir") != "" {
 		return submission{}, term.Usage("meshctl job wait JOB --output-dir DIR",
 			"submit: --output-dir cannot be used with --detach or --service, which do not wait for the job")

@@ -153,8 +153,6 @@ func (t Commands) moneyCommands() []*cli.Command {
 				&cli.StringFlag{Name: "external",
 					Usage: "Reference `REF` for the operator; it is public, so give no bank details (default: your account ID)"},
 				new(*onceFlag), // Parsing writes to a flag, and the dashboard runs this command concurrently.
-				// The command now collects the earnings without these flags, which scripts still pass.
-				&cli.BoolFlag{Name: earnedFlag.Name, Hidden: true}, &cli.BoolFlag{Name: nodeFlag.Name, Hidden: true},
 			},
 			Description: "meshctl account withdraw 10\nmeshctl account withdraw 10 --external customer-17",
 			Action:      term.WithOperands(1, 1, t.withdraw),

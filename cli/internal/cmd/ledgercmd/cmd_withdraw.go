@@ -32,7 +32,7 @@ func (t Commands) withdraw(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	w := record.Withdraw{Amount: amount, External: key.ID().Short(), Earned: c.Bool("earned")}
+	w := record.Withdraw{Amount: amount, External: key.ID().Short()}
 	if c.IsSet("external") {
 		if w.External, err = externalOf(c); err != nil {
 			return err
@@ -47,7 +47,7 @@ func (t Commands) withdraw(c *cli.Context, args []string) error {
 		if err == nil && terms.URL != "" {
 			w.Amount = exchange.Payable(terms, amount)
 		}
-		if err == nil && !w.Earned && !c.Bool("node") {
+		if err == nil {
 			err = collectEarnings(ctx, c, cl, key, w.Amount, terms.URL != "")
 		}
 		if err == nil {
