@@ -4,8 +4,6 @@ The package compiles PyTorch code to graphs, and submits those through meshctl, 
 names your mesh. Without a mesh, jobs run on this machine. PyTorch is needed only to trace a module.
 """
 
-import sys as _sys
-
 from ._base.cache import clear_cache
 from ._base.errors import (
     Error,
@@ -69,7 +67,3 @@ __all__ = [
     "sweep",
     "train",
 ]
-
-# Earlier releases had these modules at the top level, under which names pickles of their objects look for them.
-for _stage, _name in (("_base", "errors"), ("_client", "jobs"), ("_client", "meshctl"), ("_training", "run")):
-    _sys.modules[f"{__name__}._{_name}"] = _sys.modules[f"{__name__}.{_stage}.{_name}"]

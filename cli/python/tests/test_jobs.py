@@ -1,7 +1,6 @@
 import idlemesh
 import pytest
 import torch
-from idlemesh._training.stream import erasure_ends_check
 
 
 def test_job_from_quote_to_ledger(tmp_path):
@@ -49,14 +48,6 @@ def test_submit_warns_of_a_job_that_goes_unchecked(monkeypatch):
     monkeypatch.setattr(idlemesh._client.meshctl, "query", lambda *_: reply)
     with pytest.warns(UserWarning, match="will not be checked"):
         assert idlemesh.submit("hello").id == "j-large"
-
-
-def test_only_a_check_without_a_deadline_delays_an_erasure(monkeypatch):
-    check = {"result": "pending"}
-    monkeypatch.setattr(idlemesh.Job, "status", lambda _: {"tasks": [{"check": check}, {}]})
-    assert erasure_ends_check("j-part")
-    check["deadline"] = "2027-02-01T00:00:00Z"
-    assert not erasure_ends_check("j-part")
 
 
 def test_quote_gives_a_range_only_if_the_prices_differ():

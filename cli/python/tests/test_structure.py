@@ -1,7 +1,6 @@
 import ast
 import graphlib
 import importlib.util
-import pickle
 from pathlib import Path
 
 import idlemesh
@@ -50,8 +49,3 @@ def test_imports_go_to_earlier_stages_and_form_no_cycle():
             other = source.split(".")[1]
             assert other == stage or rows[other] < rows[stage], f"{module} imports {source}"
     graphlib.TopologicalSorter(graph).prepare()
-
-
-def test_pickles_of_earlier_releases_find_their_classes():
-    for module, name in [("_run", "Run"), ("_jobs", "Quote"), ("_errors", "JobFailed")]:
-        assert pickle.loads(f"cidlemesh.{module}\n{name}\n.".encode()) is getattr(idlemesh, name)

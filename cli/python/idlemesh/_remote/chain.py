@@ -17,7 +17,6 @@ from .usage import Submitter
 
 _MAX_MESSAGES = 1 << 12  # One job takes at most this many messages.
 _MAX_BYTES = 1 << 30
-_MAX_KEPT = 4  # At most this many jobs are kept unerased for their pending checks.
 
 
 class ChainChannel:
@@ -94,18 +93,11 @@ class ChainChannel:
         """Erases old states, each of which takes as much of the storage quota as the model."""
         for job in self._kept[: max(len(self._kept) - count, 0)]:
             with suppress(Error):
-                if len(self._kept) > _MAX_KEPT or not _erasure_ends_check(job):
-                    meshctl.run("job", "erase", "--", job.id)
-                    self._kept.remove(job)
+                meshctl.run("job", "erase", "--", job.id)
+                self._kept.remove(job)
 
     def close(self, has_succeeded: bool) -> None:
         """Drops the messages that have not run. No result depends on them, and a resumed script sends them again."""
         self._directory.cleanup()
         if has_succeeded:
             self._erase_all_but(0)
-
-
-def _erasure_ends_check(job: Job) -> bool:
-    """Reports whether erasing a job would end its pending check. From feature level 8, a check outlasts that."""
-    checks = (task.get("check", {}) for task in job.status().get("tasks") or ())
-    return any(check.get("result") == "pending" and "deadline" not in check for check in checks)

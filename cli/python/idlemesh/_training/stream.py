@@ -19,7 +19,7 @@ from .._base.errors import Error, JobFailed, TimedOut
 from .._checkpoint.checkpoint import count_lines
 from .._checkpoint.download import state_files
 from .._client import meshctl
-from .._client.jobs import MICROCREDITS, Job, JobStatus, Quote
+from .._client.jobs import MICROCREDITS, JobStatus, Quote
 from .._client.parts import PART_LABEL, RUN_LABEL, Part, has_finished, part_of
 from . import saved_tensors
 from .epochs import Schedule
@@ -35,8 +35,6 @@ _MIN_BYTES = 1 << 20
 # A part may take one share in this many of the storage quota, because the gateway holds the data of three parts, their
 # states and the frozen weights.
 _QUOTA_SHARE = 8
-# In a mesh where erasing a part would end its pending check, this many further parts are kept for their checks.
-_MAX_AWAITING_CHECKS = 2
 _DISK_SHARE = 4
 
 
@@ -204,20 +202,15 @@ class Stream:
     def _erase(self, parts: list[str]) -> None:
         """Erases parts that a later one has replaced.
 
-        A part stays until a later call if it has a kept checkpoint, if erasing it would end its pending check, or if
-        its validation tensors cannot be saved.
+        A part stays until a later call if it has a kept checkpoint, or if its validation tensors cannot be saved.
         """
         pending = dict.fromkeys(self._obsolete + parts)
         keeping = {place.job for place in self.preparation.kept.values()}
         self._obsolete = [part for part in pending if part in keeping]
-        most = len(self._obsolete) + _MAX_AWAITING_CHECKS
         for part in itertools.filterfalse(keeping.__contains__, pending):
             try:
-                if len(self._obsolete) < most and erasure_ends_check(part):
-                    self._obsolete.append(part)
-                else:
-                    self._save_tensors(part)
-                    meshctl.run("job", "erase", "--", part)
+                self._save_tensors(part)
+                meshctl.run("job", "erase", "--", part)
             except Error, OSError:
                 self._obsolete.append(part)
 
@@ -231,12 +224,6 @@ class Stream:
         factor = max(length - self._skipped, 1) / max(self._schedule.trained - self._skipped, 1)
         data = sum(path.stat().st_size for path in self._job.inputs.values())
         return replace(first.scaled(factor), upload_bytes=(first.upload_bytes or 0) + int(data * (factor - 1)))
-
-
-def erasure_ends_check(part: str) -> bool:
-    """Returns whether erasing a job would end its check. From feature level 8, a check has a deadline and goes on."""
-    checks = (task.get("check", {}) for task in Job(part).status().get("tasks") or ())
-    return any(check.get("result") == "pending" and "deadline" not in check for check in checks)
 
 
 def _seconds_of(status: JobStatus) -> float:
