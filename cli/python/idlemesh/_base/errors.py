@@ -1,12 +1,10 @@
 """The package's exceptions, most of which stand for an exit code of meshctl."""
 
 import os
-import sys
 import warnings
 from collections.abc import Sequence
-from types import FrameType
 
-from .source import PACKAGE
+from .source import PACKAGE, within_script
 
 
 class Error(Exception):
@@ -70,12 +68,10 @@ def listed(names: Sequence[str], most: int = 3) -> str:
 
 def warn(message: str) -> None:
     """Issues a UserWarning at the line that has called the package."""
-    level, outermost = 1, 1
-    frame: FrameType | None = sys._getframe()
-    while frame is not None and frame.f_globals.get("__name__") != "runpy":  # The launcher lies beyond runpy.
+    outermost = 1
+    for level, frame in enumerate(within_script(), 1):
         if frame.f_code.co_filename.startswith(PACKAGE + os.sep):
             outermost = level
-        frame, level = frame.f_back, level + 1
     warnings.warn(message, stacklevel=outermost + 1)
 
 

@@ -1,6 +1,7 @@
 """Finds the lines of the user's code that a refusal should name."""
 
 import functools
+import itertools
 import linecache
 import os
 import sys
@@ -16,6 +17,8 @@ PACKAGE = os.path.dirname(os.path.dirname(__file__))
 
 Location = tuple[tuple[str, int], ...]
 """File names and line numbers, the outermost call first."""
+
+_STARTERS = ("runpy", "idlemesh._frameworks.interpreter")
 
 # These libraries often run from a clone. The file tells each from a package of the user's that has the same name.
 _LANDMARKS = {
@@ -89,6 +92,12 @@ def callers(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
+def within_script() -> Iterator[FrameType]:
+    """Returns the caller's frame and the outer ones, up to where the launcher or runpy has started the script."""
+    frames = callers(sys._getframe(1))
+    return itertools.takewhile(lambda frame: frame.f_globals.get("__name__") not in _STARTERS, frames)
+
+
 def located(stack: Iterable[FrameType]) -> Location:
     """Returns the innermost line of the user's code among some frames, and the library's line to which it has led.
 
@@ -108,4 +117,10 @@ def located(stack: Iterable[FrameType]) -> Location:
 
 def describe(location: Location) -> str:
     """Returns one indented line for each call, to be appended to a message."""
-    return "".join(f"\n  {file}, line {line}: {linecache.getline(file, line).strip()}" for file, line in location)
+    lines = ((shortened(file), line, linecache.getline(file, line).strip()) for file, line in location)
+    return "".join(f"\n  {file}, line {line}: {text}" for file, line, text in lines)
+
+
+def shortened(file: str) -> str:
+    """Returns a path relative to the working directory if it lies within that."""
+    return file.removeprefix(os.getcwd() + os.sep)

@@ -2,14 +2,13 @@
 
 import importlib
 import os
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
 import torch
 
-from .._base.source import PACKAGE, callers
+from .._base.source import PACKAGE, within_script
 from .tensor import DeviceTensor
 
 _EXPORTERS = {
@@ -39,12 +38,7 @@ def exporters() -> Iterator[tuple[Any, str]]:
 
 def is_tracing() -> bool:
     """Reports whether the caller is within an exporter, or within a function such as map that traces a model itself."""
-    for frame in callers(sys._getframe()):
-        if frame.f_globals.get("__name__") == "runpy":
-            return False
-        if frame.f_code.co_filename.startswith(_TRACING):
-            return True
-    return False
+    return any(frame.f_code.co_filename.startswith(_TRACING) for frame in within_script())
 
 
 def device_tensors_in(x: Any, depth: int = _MAX_DEPTH) -> Iterator[DeviceTensor]:

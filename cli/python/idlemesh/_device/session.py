@@ -45,7 +45,7 @@ class Session:
         """The precision of the job. It may change until the first work is sent."""
         self.statistics = Statistics()
         self._link = link
-        self._process = os.getpid()
+        self._process: int | None = None  # Only this process moves tensors to the device.
         graphs = Graphs(comparison.compare if compare else lambda *_: None)
         self._outbox = Outbox(link, self._write_weights, dry_run)
         self._executor = Executor(self._outbox, graphs, self.statistics)
@@ -64,8 +64,9 @@ class Session:
     def on_quote(self, function: Callable[[Quote], None] | None) -> None:
         self._outbox.on_quote = function
 
-    def open(self) -> None:
+    def open(self, is_child: bool = False) -> None:
         """Installs the modes, hooks and patches that send the script's models to the device. close removes them."""
+        self._process = None if is_child else os.getpid()
         DeviceTensor.backend = self._dispatcher
         self._undo.callback(self._collector.close)
         functions = Functions(self._dispatcher, self._placement)

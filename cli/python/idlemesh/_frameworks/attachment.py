@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from .._base.errors import InvalidInput
-from .._base.source import Location, describe
+from .._base.source import Location, describe, shortened
 from .._client.jobs import Quote
 from .._format.precision import Precision
 from .._remote.link import Usage
@@ -77,7 +77,7 @@ class Attachment:
         """How often the script has waited for the device at each FILE:LINE of its own, the most frequent first."""
         counts = Counter[str]()
         for location, count in self._waits().items():
-            counts["{}:{}".format(*location[0]) if location else "unknown"] += count
+            counts[shortened("{}:{}".format(*location[0])) if location else "unknown"] += count
         return dict(counts.most_common())
 
     def _waits(self) -> Counter[Location]:

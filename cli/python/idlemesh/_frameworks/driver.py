@@ -37,15 +37,18 @@ class Driver:
     def _new_link(self, usage: Usage | None) -> Link:
         return Link(self.attachment.options, self.attachment.precision, self._resume, usage)
 
-    def open(self) -> None:
-        """Opens a session, and patches the libraries so that the script takes the mesh for a local GPU."""
+    def open(self, is_child: bool = False) -> None:
+        """Opens a session, and patches the libraries so that the script takes the mesh for a local GPU.
+
+        The session of a child process moves nothing to the mesh.
+        """
         from .._device.session import Session
         from . import local_gpu
 
         attachment = self.attachment
         session = Session(self._link, attachment.precision, attachment.compare, attachment.dry_run)
         session.on_quote = self._report
-        session.open()
+        session.open(is_child)
         self._session = session
         attachment._sessions.append(session.statistics)
         local_gpu.emulate(self._undo)

@@ -1,14 +1,15 @@
-"""Runs a script with the mesh as its GPU: python -m idlemesh [OPTION...] SCRIPT [ARGUMENT...]"""
+"""Runs a script with the mesh as its GPU: python -m idlemesh [OPTION...] (SCRIPT | -m MODULE) [ARGUMENT...]"""
 
 import argparse
+import atexit
 import functools
 import json
 import os
 import random
-import runpy
 import sys
+import weakref
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import numpy as np
@@ -18,12 +19,13 @@ from .._base.patching import patch_on_import
 from .._base.progress import say
 from .._base.versions import check_torch
 from .._client.jobs import before_submit
-from . import local_training
+from . import children, interpreter, local_training
 from .attachment import Attachment
 from .driver import Driver
 from .patches import patches_of_libraries
 
 _INTERRUPTED = 130
+_NOTHING_COMPUTED = "the script has computed nothing on the mesh; only a torch.nn.Module or an optimizer moves there"
 _SUMMARY = ("id", "jobs", "training_batches", "evaluation_batches", "spent", "waits", "idle_seconds")
 
 
@@ -44,19 +46,22 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "-o", "--output", choices=["text", "json"], default="text", help="the format of the final summary"
     )
-    parser.add_argument("script")
-    parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the arguments to pass to the script")
+    parser.add_argument("-m", dest="is_module", action="store_true", help="run a module in place of a file")
+    parser.add_argument("script", nargs=argparse.PARSER, metavar="SCRIPT", help="the script, and its arguments")
     return parser
 
 
 def main() -> int:
     parser = _parser()
     given = vars(parser.parse_args())
-    script, output = given.pop("script"), given.pop("output")
-    if not os.path.isfile(script):
+    script, *arguments = given.pop("script")
+    output = given.pop("output")
+    if given.pop("is_module"):
+        program = interpreter.main_module(script, arguments)
+    elif os.path.exists(script):
+        program = interpreter.main_path(script, arguments)
+    else:
         parser.error(f"there is no file {script}")
-    sys.argv = [script, *given.pop("arguments")]
-    sys.path[0] = os.path.dirname(os.path.realpath(script))
     attachment = Attachment({}, given.pop("precision"), not given.pop("no_compare"), given.pop("dry_run"))
     attachment.is_script = True
     resume = given.pop("resume")
@@ -65,20 +70,17 @@ def main() -> int:
     try:
         driver = Driver(attachment, resume)
     except Error as e:
-        return _fail(e)
-    try:
-        _run(script, driver)
-    except KeyboardInterrupt:
+        return _report(e)
+    _install(driver)
+    return _run(program, driver, output)
+
+
+def _report(error: BaseException) -> int:
+    """Prints the exception that has ended a script, and returns the exit code."""
+    if isinstance(error, KeyboardInterrupt):
         return _INTERRUPTED
-    except Error as e:
-        return _fail(e)
-    finally:
-        _print_summary(attachment, output)
-    return 0
-
-
-def _fail(error: Error) -> int:
-    """Prints an error, and returns its exit code."""
+    if not isinstance(error, Error):
+        return interpreter.report(error)
     say(f"idlemesh: {error}")
     return next((code for code, kind in BY_EXIT_CODE.items() if isinstance(error, kind)), 1)
 
@@ -95,10 +97,9 @@ def _guard_job(is_dry_run: bool, has_budget: bool, options: Mapping[str, Any]) -
         warn("--max-total does not cover the jobs that the script submits itself; pass max_total to this call too")
 
 
-def _run(script: str, driver: Driver) -> None:
-    """Runs the script. The random generators are seeded from the run's ID, so that it can be continued unseeded."""
-    attachment = driver.attachment
-    seed = zlib.crc32(attachment.id.encode())
+def _install(driver: Driver) -> None:
+    """Prepares the libraries. The random generators are seeded from the run's ID, so it can be continued unseeded."""
+    seed = zlib.crc32(driver.attachment.id.encode())
     random.seed(seed)
     np.random.seed(seed)
 
@@ -106,17 +107,40 @@ def _run(script: str, driver: Driver) -> None:
         check_torch()
         torch.default_generator.manual_seed(seed)
         driver.open()
-        local_training.watch(attachment)
+        local_training.watch(driver.attachment)
 
     patch_on_import({"torch": open_session, **patches_of_libraries(driver)})
+    children.pass_on_devices()
+
+
+def _run(program: Callable[[], object], driver: Driver, output: str) -> int:
+    """Runs the script, its threads and its exit handlers, and only then closes the session. Returns the exit code."""
+    attachment = driver.attachment
+    code = 0
+
+    def close() -> None:
+        nonlocal code
+        try:
+            driver.close(has_succeeded=code == 0)
+        except BaseException as e:  # noqa: BLE001 - The module atexit would only print it.
+            code = _report(e)
+        if code == 0 and not attachment.jobs and attachment.quote is None:
+            say(f"idlemesh: {_NOTHING_COMPUTED}")
+        _print_summary(attachment, output)
+
+    # The first finalizer registers the exit handler that removes temporary files, which must outlast the session.
+    weakref.finalize(driver, int).detach()
+    atexit.register(close)
     try:
-        runpy.run_path(script, run_name="__main__")
-    except BaseException as e:
-        driver.close(has_succeeded=isinstance(e, SystemExit) and not e.code)
-        raise
-    driver.close(has_succeeded=True)
-    if not attachment.jobs and attachment.quote is None:
-        say("idlemesh: the script has computed nothing on the mesh; only a torch.nn.Module or an optimizer moves there")
+        program()
+        interpreter.join_threads()
+    except BaseException as e:  # noqa: BLE001
+        code = _report(e)
+        # While the exception is being handled, an exit handler's reads are provisional, so the run can be continued.
+        interpreter.shut_down()
+        return code
+    interpreter.shut_down()
+    return code
 
 
 def _print_summary(attachment: Attachment, output: str) -> None:
