@@ -215,6 +215,24 @@ def test_what_a_script_reads_after_an_interrupt_does_not_keep_it_from_continuing
     assert got == want and len(saved) == 3
 
 
+def test_training_within_an_except_block_frees_its_tensors(link):
+    held = []
+    with on_mesh(link) as session:
+        model = nn.Linear(4, 3)
+        optimizer = torch.optim.SGD(model.parameters(), 0.1)
+        try:
+            torch.load("no checkpoint.pt")
+        except FileNotFoundError:
+            for _ in range(20):
+                optimizer.zero_grad()
+                loss = model(torch.randn(5, 4)).square().mean()
+                loss.backward()
+                optimizer.step()
+                loss.item()
+                held.append(len(session._executor._stored))
+    assert held[-1] == held[2]
+
+
 def test_interrupt_waits_for_the_request_in_progress(link, monkeypatch, request):
     earlier = signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background job ignores the signal.
     request.addfinalizer(lambda: signal.signal(signal.SIGINT, earlier))

@@ -445,3 +445,56 @@ def test_random_numbers_follow_the_generator_and_never_repeat(link):
         drawn = [torch.zeros_like(results[0]).normal_(generator=torch.Generator().manual_seed(3)) for _ in range(2)]
     assert torch.equal(results[0], results[1]) and torch.equal(*gradients) and torch.equal(*drawn)
     assert not torch.equal(results[0], results[2]) and 0.8 < drawn[0].std() < 1.2
+
+
+def test_custom_operator_runs_when_it_is_called(link):
+    temperature = [1.0]
+
+    @torch.library.custom_op("tests::cool", mutates_args=())
+    def cool(x: torch.Tensor) -> torch.Tensor:
+        return x / temperature[0]
+
+    cool.register_fake(torch.empty_like)
+
+    def script():
+        temperature[0] = 2.0
+        cooled = cool(output())
+        temperature[0] = 0.1
+        return cooled + 1
+
+    run_both(script, link)
+
+
+def per_sample_gradients(model, x):
+    def loss(weights, row):
+        return torch.func.functional_call(model, weights, row).square().sum()
+
+    weights = {name: weight.detach() for name, weight in model.named_parameters()}
+    return torch.vmap(torch.func.grad(loss), (None, 0))(weights, x)
+
+
+def ensemble(model, x):
+    weights, _ = torch.func.stack_module_state([model, copy.deepcopy(model)])
+    shell = copy.deepcopy(model).to("meta")
+    return torch.vmap(lambda own: torch.func.functional_call(shell, own, x))(weights)
+
+
+TRANSFORMS = {
+    "vmap": lambda model, x: torch.vmap(model)(x),
+    "jvp": lambda model, x: torch.func.jvp(model, (x,), (x + 1,)),
+    "jacfwd": lambda model, x: torch.func.jacfwd(model)(x[0]),
+    "jacrev": lambda model, x: torch.func.jacrev(model)(x[0]),
+    "hessian": lambda model, x: torch.func.hessian(lambda row: model(row).square().sum())(x[0]),
+    "per_sample_gradients": per_sample_gradients,
+    "ensemble": ensemble,
+}
+
+
+@pytest.mark.parametrize("name", TRANSFORMS)
+@pytest.mark.parametrize("is_on_device", [False, True])
+def test_transforms_of_torch_func_give_the_local_results(name, is_on_device, link):
+    def script():
+        model = trained() if is_on_device else nn.Sequential(nn.Linear(4, 8), nn.Tanh(), nn.Linear(8, 3))
+        return TRANSFORMS[name](model, torch.randn(5, 4)), output().tolist()
+
+    run_both(script, link)

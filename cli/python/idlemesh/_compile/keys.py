@@ -15,9 +15,7 @@ from .._base.source import PACKAGE, is_users
 from .._capture.recording import Recording, arguments
 from .._capture.scalars import Slots, digest
 from .._capture.snapshot import Snapshot
-from .._ops.aten import aten, runner_operators
-
-_OWN_NAMESPACES = {"aten", "prims", "idlemesh"}
+from .._ops.aten import aten, is_custom, runner_operators
 
 
 @functools.cache
@@ -29,7 +27,7 @@ def _package() -> str:
 def _key(recording: Recording, ignored_scalars: Collection[int], *others: Any) -> str | None:
     """Returns a cache key, or None if the recording has a custom operator, whose definition no key covers."""
     names = {op: str(op) for op in {call.op for call in recording.calls}}
-    if any(op.namespace not in _OWN_NAMESPACES for op in names):
+    if any(map(is_custom, names)):
         return None
     tools = _package(), torch.__version__, torch.version.git_version, sorted(runner_operators())
     calls = [(names[call.op], *call[1:]) for call in recording.calls]

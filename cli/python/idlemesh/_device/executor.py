@@ -63,17 +63,13 @@ def _results_of(entries: Sequence[Entry], needed_later: set[Buffer]) -> set[Buff
     return results
 
 
-def _is_unwinding() -> bool:
-    """Reports whether the script is handling an exception, such as that of Ctrl-C."""
-    return sys.exc_info()[1] is not None
-
-
 class Executor:
     """Owns the queue and the service's tensors. Its caller must have left the script's modes and autograd.
 
     A script may read tensors while it handles an exception, for example to save its model after Ctrl-C. When the script
     is continued, it does not repeat those reads. They are therefore *provisional*: a replay may skip them, and they
-    leave the device's tensors as they were after the last whole step.
+    leave the device's tensors as they were after the last whole step. An exception that the script is still handling
+    when it takes a step has not interrupted it, as when it trains because it has found no checkpoint.
     """
 
     def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics) -> None:
@@ -86,6 +82,7 @@ class Executor:
         self._checksum = Checksum()
         self._end_of_step = 0  # This many entries lead up to the end of an optimizer's step that has not been sent.
         self._data_of_step = 0  # This was Checksum.data at the end of that step.
+        self._exception_of_step: BaseException | None = None  # The script was handling this at its last step.
         self._reads_in_a_row = 0
         self._failure: BaseException | None = None
         self.is_refused = False
@@ -104,6 +101,7 @@ class Executor:
         """
         self._end_of_step = len(self.entries)
         self._data_of_step = self._checksum.data
+        self._exception_of_step = sys.exception()
         if self._outbox.is_dry_run:
             self.finish()
 
@@ -141,7 +139,7 @@ class Executor:
         missing = [buffer for buffer in missing if not self._compute_here(buffer, changed, is_within_step)]
         if not missing:
             return
-        is_provisional = _is_unwinding()
+        is_provisional = self._is_interrupted()
         with self._failing_for_good():
             if is_provisional:
                 self._send_step(frees=False)
@@ -208,6 +206,11 @@ class Executor:
         self._add_run(segment, compiled, [buffer.id or _UNUSED for buffer in targets])
         for buffer in targets:
             buffer.mirror = None
+
+    def _is_interrupted(self) -> bool:
+        """Reports whether the script is handling an exception that it has met since its last step."""
+        handled = sys.exception()
+        return handled is not None and handled is not self._exception_of_step
 
     def _compute_here(self, buffer: Buffer, changed: set[Buffer], is_within_step: bool) -> bool:
         """Tries to compute a buffer's mirror on the client, and reports whether it has.

@@ -132,8 +132,12 @@ class Session:
         write_weights(directory, list(self._placement.modules.values()), self.precision)
 
     def _may_move(self) -> bool:
-        """Reports whether the caller is the script itself, and not a loader's worker or a function such as map."""
-        return os.getpid() == self._process and not hosts.is_tracing()
+        """Reports whether the caller is the script itself.
+
+        A loader's worker is not, and neither is a function such as map or a transform of torch.func.
+        """
+        is_transformed = torch._C._are_functorch_transforms_active()
+        return os.getpid() == self._process and not is_transformed and not hosts.is_tracing()
 
     def _export(self, export: Any, *args: Any, **kwargs: Any) -> Any:
         model = next(iter([*args, *kwargs.values()]), None)

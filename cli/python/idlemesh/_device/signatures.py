@@ -14,6 +14,7 @@ from .._capture.placeholder import Layout, layouts_of
 from .._capture.recording import SCALAR, TENSOR, Call, flattened
 from .._capture.signatures import Signature, without_shape_errors
 from .._format.onnx import type_number
+from .._ops.aten import is_custom
 
 
 class Reinterpreted(NamedTuple):
@@ -72,6 +73,8 @@ class DeviceSignature(Signature):
         """Decides where the calls with this signature run. It also sets results, if their layouts can be inferred."""
         if self.returns_elements:
             return Route.READ
+        if is_custom(self.op):  # Its Python may depend on the script's state at the call.
+            return Route.CLIENT
         try:
             with without_shape_errors():
                 results = self.infer(mode)

@@ -42,6 +42,11 @@ def runner_operators() -> frozenset[str]:
 
 
 @functools.cache
+def is_custom(op: Any) -> bool:
+    """Reports whether a script or a library has defined an operator, whose code may then do anything."""
+    return op.namespace not in ("aten", "prims", "idlemesh")
+
+
 def name_of(op: Any) -> str:
     """Returns the runner's name for an operator. Overloads share one, except for the view that reinterprets bits."""
     return str(op) if op is aten.view.dtype else str(op.overloadpacket)
