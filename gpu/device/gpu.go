@@ -9,7 +9,6 @@
 package device
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -202,37 +201,6 @@ func (d *Device) reportUsedLocked() {
 		d.reported = d.used
 		d.onUsed(d.used)
 	}
-}
-
-// maxLaunch is the default time that one batch of kernel commands may run before the device counts as hung. It is
-// generous because the largest allowed batch can take this long on a busy CPU without SIMD.
-const maxLaunch = 5 * time.Minute
-
-// ErrHung is reported to the OnLost callback when a launch exceeds its time limit.
-var ErrHung = errors.New("a kernel launch timed out")
-
-// OnLost registers f to be called when the device becomes unusable. The process must then exit, because that is the
-// only reliable way to stop a hung kernel or to discard a broken driver context.
-//
-// A device is lost when a launch exceeds the backend's MaxLaunch (default five minutes), or when the backend reports
-// a fatal error through its own OnLost. Call OnLost before the first Session.
-func (d *Device) OnLost(f func(error)) {
-	d.onLost = f
-	if b, ok := d.b.(interface{ OnLost(func(error)) }); ok {
-		b.OnLost(f)
-	}
-}
-
-// watch reports the device as lost unless the returned function is called within the backend's MaxLaunch.
-func (d *Device) watch() (done func() bool) {
-	if d.onLost == nil {
-		return func() bool { return true }
-	}
-	limit := maxLaunch
-	if b, ok := d.b.(interface{ MaxLaunch() time.Duration }); ok {
-		limit = b.MaxLaunch()
-	}
-	return time.AfterFunc(limit, func() { d.onLost(ErrHung) }).Stop
 }
 
 // launch waits until the scheduler grants the device to the session that owns s, then runs cmds. The result begun is

@@ -40,7 +40,8 @@ type Backend struct {
 	plan    simt.Plan
 	tuner   simt.Tuner
 
-	own offload.Runner // It takes running and mu itself.
+	own      offload.Runner // It takes running and mu itself.
+	compiler offload.CompilerUse
 
 	mu          sync.Mutex // guards every use of the stream, the staging buffer and the graphs
 	hasContext  bool
@@ -103,6 +104,9 @@ func (b *Backend) Hardware() string { return b.description }
 
 // MaxLaunch is how long a launch may take before it counts as hung.
 func (b *Backend) MaxLaunch() time.Duration { return maxLaunch }
+
+// LastCompiled returns the latest time at which the driver was compiling a kernel. It does not wait for a launch.
+func (b *Backend) LastCompiled() time.Time { return b.compiler.Last() }
 
 // OnLost registers f to be called when any driver call fails in a way that leaves the CUDA context unusable for this
 // process. Call OnLost before the first Alloc.

@@ -51,6 +51,7 @@ func (b *Backend) compile(name string) (uint64, error) {
 
 // loadLocked has the driver JIT-compile a module with one kernel.
 func (b *Backend) loadLocked(name, text string) (loadedModule, error) {
+	defer b.compiler.Begin()()
 	m, err := b.load(name, text)
 	if errors.Is(err, ErrMemory) && b.reclaimLocked() {
 		m, err = b.load(name, text)

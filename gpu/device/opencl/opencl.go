@@ -54,6 +54,7 @@ type Backend struct {
 
 	transfers transfers
 	own       offload.Runner
+	compiler  offload.CompilerUse
 
 	mu      sync.Mutex
 	buffers []buffer // indexed by handle; index 0 is unused

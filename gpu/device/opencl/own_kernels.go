@@ -38,6 +38,9 @@ func (b *Backend) NoteConfinement() {
 	}
 }
 
+// LastCompiled returns the latest time at which the driver was compiling an own kernel. It does not wait for a launch.
+func (b *Backend) LastCompiled() time.Time { return b.compiler.Last() }
+
 // An ownKernel is a module's kernel that the driver has compiled.
 type ownKernel struct {
 	backend           *Backend
@@ -67,6 +70,7 @@ func (b *Backend) compileOwn(p *ir.Program) (_ offload.Compiled, err error) {
 // cannot be created.
 func (k *ownKernel) build(source string) (err error) {
 	b := k.backend
+	defer b.compiler.Begin()()
 	if k.program, err = b.buildSource(source); err != nil {
 		return err
 	}
