@@ -74,7 +74,7 @@ func TestAssembleOwnKernels(t *testing.T) {
 				if err := os.WriteFile(filepath.Join(dir, "k.ptx"), []byte(emit.PTX(program)), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				cmd := exec.Command(ptxas, "--gpu-name", arch, "-o", "k.cubin", "k.ptx")
+				cmd := exec.Command(ptxas, "--gpu-name", arch, "--opt-level", "0", "-o", "k.cubin", "k.ptx")
 				cmd.Dir = dir
 				if said, err := cmd.CombinedOutput(); err != nil || len(said) > 0 {
 					t.Errorf("kernel %d: %v: %.1000s", i, err, said)

@@ -35,8 +35,17 @@ const (
 	eventBlockingSync = 1 // A waiting thread sleeps.
 	eventNoTiming     = 2
 
-	jitErrorLog     = 5
-	jitErrorLogSize = 6
+	jitErrorLog          = 5
+	jitErrorLogSize      = 6
+	jitOptimizationLevel = 7
+)
+
+// An optimization is the level at which the driver compiles PTX.
+type optimization uintptr
+
+const (
+	unoptimized optimization = 0
+	optimized   optimization = 4
 )
 
 // A driver holds the addresses of the CUDA driver API's functions.
@@ -269,13 +278,14 @@ func (d *device) end() {
 }
 
 // loadModule JIT-compiles a PTX module and looks up the named kernel. It also returns the compiler's error log.
-func (d *device) loadModule(ptx, name string) (m loadedModule, log string, r result) {
+func (d *device) loadModule(ptx, name string, level optimization) (m loadedModule, log string, r result) {
 	var text [8 << 10]byte
-	options := [...]int32{jitErrorLog, jitErrorLogSize}
+	options := [...]int32{jitErrorLog, jitErrorLogSize, jitOptimizationLevel}
 	values := struct {
-		log  *byte
-		size uintptr
-	}{&text[0], uintptr(len(text))}
+		log   *byte
+		size  uintptr
+		level optimization
+	}{&text[0], uintptr(len(text)), level}
 	r = d.enter()
 	defer d.leave()
 	r.then(d.moduleLoadDataEx, uintptr(unsafe.Pointer(&m.handle)), uintptr(unsafe.Pointer(dl.CString(ptx))),

@@ -42,7 +42,7 @@ func (b *Backend) compile(name string) (uint64, error) {
 	if f, ok := b.functions[name]; ok {
 		return f, nil
 	}
-	m, err := b.loadLocked(name, b.kernels[name])
+	m, err := b.loadLocked(name, b.kernels[name], optimized)
 	if err == nil {
 		b.functions[name] = m.function
 	}
@@ -50,21 +50,21 @@ func (b *Backend) compile(name string) (uint64, error) {
 }
 
 // loadLocked has the driver JIT-compile a module with one kernel.
-func (b *Backend) loadLocked(name, text string) (loadedModule, error) {
+func (b *Backend) loadLocked(name, text string, level optimization) (loadedModule, error) {
 	defer b.compiler.Begin()()
-	m, err := b.load(name, text)
+	m, err := b.load(name, text, level)
 	if errors.Is(err, ErrMemory) && b.reclaimLocked() {
-		m, err = b.load(name, text)
+		m, err = b.load(name, text, level)
 	}
 	// Future drivers may drop support for the sm_70 target, so retry with sm_75.
 	if err != nil && !errors.Is(err, ErrMemory) {
-		m, err = b.load(name, ptx.ForTuring(text))
+		m, err = b.load(name, ptx.ForTuring(text), level)
 	}
 	return m, err
 }
 
-func (b *Backend) load(name, text string) (loadedModule, error) {
-	switch m, log, r := b.gpu.loadModule(text, name); r {
+func (b *Backend) load(name, text string, level optimization) (loadedModule, error) {
+	switch m, log, r := b.gpu.loadModule(text, name, level); r {
 	case success:
 		return m, nil
 	case outOfMemory:

@@ -35,9 +35,14 @@ func (k *ownKernel) isLoadedLocked() bool {
 }
 
 // loadLocked has the driver compile the kernel in the current CUDA context, and uploads its constants.
+//
+// NVIDIA's optimizer miscompiles ordinary integer expressions, such as those of trial.Miscompiled, and a spot check
+// misses an error in a few items. The built-in kernels have a conformance suite, but nothing can test a tenant's in
+// advance, so they are not optimized.
 func (k *ownKernel) loadLocked() (err error) {
 	b := k.backend
-	if k.module, err = b.loadLocked(emit.EntryPoint, emit.PTX(k.program)); errors.Is(err, ErrMemory) {
+	k.module, err = b.loadLocked(emit.EntryPoint, emit.PTX(k.program), unoptimized)
+	if errors.Is(err, ErrMemory) {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%w: %w", offload.ErrCompiler, err)

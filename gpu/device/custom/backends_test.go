@@ -2,8 +2,10 @@ package custom
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"flag"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -59,6 +61,29 @@ func TestCPUComputesGeneratedKernels(t *testing.T) {
 	}
 	if finished < *kernels/2 {
 		t.Errorf("only %d of %d kernels have an item without a fault", finished, *kernels)
+	}
+}
+
+func TestCPUComputesExpressions(t *testing.T) {
+	b := newCPU(t)
+	for seed := *firstSeed; seed < *firstSeed+*kernels; seed++ {
+		if item, fault := requireInterpreters(t, b, seed, trial.Expressions(seed)).Report.Fault(); fault != 0 {
+			t.Fatalf("seed %d: item %d has the fault %#x", seed, item, fault)
+		}
+	}
+}
+
+func TestKnownMiscompilationsHaveGosResults(t *testing.T) {
+	c := trial.Miscompiled()
+	rows := requireInterpreters(t, newCPU(t), "known", c).Rows
+	operands := c.Inputs[len(c.Inputs)-8*int(c.Items):] // The last ones are the 32-bit integers.
+	word := func(b []byte, i int) uint32 { return binary.LittleEndian.Uint32(b[8*i%len(b):]) }
+	for item := range int(c.Items) {
+		rotated := bits.RotateLeft32(-word(operands, item), 13) + 1
+		isAtMost := uint32((int32(word(operands, item+1))|-0x4482002e)>>3) <= 0xc0000000
+		if word(rows, 2*item) != rotated || (word(rows, 2*item+1) == 1) != isAtMost {
+			t.Fatalf("item %d has %x, want %#x and %v", item, rows[16*item:][:16], rotated, isAtMost)
+		}
 	}
 }
 

@@ -84,6 +84,11 @@ static void report(kernel *k, int trap) {
 result cuModuleLoadDataEx(kernel **module, const char *ptx, unsigned n, int *options, void **values) {
   pthread_mutex_lock(&lock);
   if (setjmp(trapped)) return report(0, 1), pthread_mutex_unlock(&lock), INVALID_PTX;
+  int is_optimized = 1;
+  for (unsigned i = 0; i < n; i++)
+    if (options[i] == 7) is_optimized = values[i] != 0; // This option is CU_JIT_OPTIMIZATION_LEVEL.
+  // A real optimizer may miscompile an own kernel, and the built-in ones would be slow without it.
+  if (is_optimized == !!strstr(ptx, ".entry own_kernel(")) return pthread_mutex_unlock(&lock), INVALID_PTX;
   *module = parse(ptx);
   return pthread_mutex_unlock(&lock), OK;
 }

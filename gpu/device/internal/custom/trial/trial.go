@@ -141,16 +141,25 @@ func (c Case) Run(d Backend) (r Result, err error) {
 	return r, err
 }
 
-// Check compares a backend with the interpreter, on every instruction and on some generated kernels, of which every
-// fourth also faults (see GenerateWild). A difference is an offload.ErrCompiler.
+// Check compares a backend with the interpreter, on every instruction, on known miscompilations and on some generated
+// kernels. Every fourth of those also faults (see GenerateWild), and comes with a kernel of Expressions. A difference
+// is an offload.ErrCompiler.
 func Check(d Backend, firstSeed, kernels uint64) error {
 	for _, c := range EveryInstruction() {
 		if err := c.check(d); err != nil {
 			return fmt.Errorf("the kernel with every instruction: %w", err)
 		}
 	}
+	if err := Miscompiled().check(d); err != nil {
+		return fmt.Errorf("the kernel with known miscompilations: %w", err)
+	}
 	for seed := firstSeed; seed < firstSeed+kernels; seed++ {
-		if err := generate(seed, seed%4 == 3).check(d); err != nil {
+		isFourth := seed%4 == 3
+		err := generate(seed, isFourth).check(d)
+		if err == nil && isFourth {
+			err = Expressions(seed).check(d)
+		}
+		if err != nil {
 			return fmt.Errorf("generated kernel %d: %w", seed, err)
 		}
 	}
