@@ -18,7 +18,9 @@ const EntryPoint = "own_kernel"
 type Parameters struct {
 	// Offsets holds the byte offset of each operand in its buffer. Only OpenCL uses them, because it cannot pass an
 	// address.
-	Offsets      [4]uint64
+	Offsets [4]uint64
+	// Zero is always zero, which a compiler cannot know.
+	Zero         uint64
 	First, Items uint32
 	Uniforms     [ir.FirstArgument]uint32
 }

@@ -26,7 +26,7 @@ const openCLRounding = `
 
 // Memory is accessed only as bytes and as words, because C forbids reading one type through another.
 const openCLStart = `
-typedef struct { ulong offsets[4]; uint first, items, uniforms[%d]; } parameters;
+typedef struct { ulong offsets[4], zero; uint first, items, uniforms[%d]; } parameters;
 kernel void %s(global uchar *row, global const uchar *inputs, global const uchar *arguments, global uchar *results,
     global const uchar *constants, const parameters p) {
 size_t index = get_global_id(0);
@@ -207,10 +207,12 @@ func (w *openCLWriter) expression(in *ir.Instr) string {
 			return fmt.Sprintf("(%s)%s", cType(t), w.signed(in.A))
 		}
 		return fmt.Sprintf("(%s)(%s)%s", cType(t), cType(t)[1:], w.signed(in.A))
-	case ir.Add, ir.Sub, ir.Mul, ir.DivU, ir.RemU, ir.And, ir.Or, ir.Xor, ir.Shl, ir.ShrU:
+	case ir.Add, ir.Sub, ir.Mul, ir.And, ir.Or, ir.Xor, ir.Shl, ir.ShrU:
 		return fmt.Sprintf("%s %s %s", x, cOperator(in.Op), w.value(in.B))
-	case ir.Div, ir.Rem, ir.Shr:
+	case ir.Shr:
 		return fmt.Sprintf("%s %s %s", w.signed(in.A), cOperator(in.Op), w.signed(in.B))
+	case ir.Div, ir.Rem, ir.DivU, ir.RemU:
+		return w.division(in)
 	}
 	if t.IsFloat() {
 		return w.floatFunction(in)
@@ -265,4 +267,18 @@ func (w *openCLWriter) floatFunction(in *ir.Instr) string {
 	}
 	name := [...]string{ir.Ceil: "ceil", ir.Floor: "floor", ir.Trunc: "trunc", ir.Nearest: "nearest"}[in.Op]
 	return fmt.Sprintf("%s_%s(%s)", name, cType(t), x)
+}
+
+// division returns the expression of a quotient or a remainder. It hides the range of a variable integer divisor,
+// because AMD's compiler divides inexactly, in float32, if it knows that both operands have at most 24 bits.
+func (w *openCLWriter) division(in *ir.Instr) string {
+	t, x, y := w.program.TypeOf(in.Dst), w.signed(in.A), w.signed(in.B)
+	kind := cType(t)[1:]
+	if in.Op == ir.DivU || in.Op == ir.RemU {
+		kind, x, y = cType(t), w.value(in.A), w.value(in.B)
+	}
+	if !t.IsFloat() && !w.program.Registers[in.B].IsConst {
+		y = fmt.Sprintf("(%s ^ (%s)p.zero)", y, kind)
+	}
+	return fmt.Sprintf("%s %s %s", x, cOperator(in.Op), y)
 }
