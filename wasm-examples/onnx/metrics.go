@@ -60,7 +60,9 @@ func (t *task) report(outputs []onnx.Tensor) (line []byte, _ error) {
 			text = quoted(text)
 		}
 		fields[i] = quoted(name) + ":" + text
-		guest.Metric(name, value)
+		if name != job.BatchSizeMetric {
+			guest.Metric(name, value)
+		}
 	}
 	if len(names) > 0 {
 		t.progress = fmt.Sprintf("steps, %s %.4g", names[0], values[0])

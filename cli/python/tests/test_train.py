@@ -213,3 +213,19 @@ def test_failed_run_sets_the_schedule_back():
     with pytest.raises(idlemesh.JobFailed):
         run.wait()
     assert optimizer.param_groups[0]["lr"] == 0.1 and scheduler.last_epoch == 0
+
+
+def test_validation_is_the_mean_over_all_samples():
+    model = nn.Linear(1, 1, bias=False)
+    nn.init.ones_(model.weight)
+    rows = torch.arange(67.0)[:, None]
+    validation = list(rows.split([32, 7, 1, 13, 5, 9]))
+    optimizer = torch.optim.SGD(model.parameters(), 1e-9)
+
+    def loss(model, x):
+        return model(x).square().mean()
+
+    run = idlemesh.train(model, loss, optimizer, [torch.ones(4, 1)], validation=validation, keep="min val_loss")
+    run.wait()
+    assert list(run.metrics) == ["loss", "val_loss"] and run.load("min val_loss") == 1
+    assert run.validation_losses == pytest.approx([rows.square().mean().item()], rel=1e-5)

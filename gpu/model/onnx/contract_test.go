@@ -40,6 +40,7 @@ func pythonContract() string {
 		{"TENSORS_MAGIC", contract.TensorsMagic}, {"MAX_AXES", array.MaxRank},
 		{"TRAIN_PHASE", contract.TrainPhase}, {"UPDATE_PHASE", contract.UpdatePhase},
 		{"VALIDATION_PHASE", contract.ValidationPhase},
+		{"BATCH_SIZE_METRIC", contract.BatchSizeMetric},
 		{"CODE_NOT_FINITE", contract.CodeNotFinite}, {"CODE_STORAGE_QUOTA", contract.CodeStorageQuota},
 		{"CODE_ROUTINE", contract.CodeRoutine}, {"CODE_LEFTOVER_FILES", contract.CodeLeftoverFiles},
 		{"CODE_HUB_FAILED", contract.CodeHubFailed}, {"CODE_PROGRESS", contract.CodeProgress},

@@ -29,6 +29,7 @@ MAX_AXES = 32
 TRAIN_PHASE = "train"
 UPDATE_PHASE = "update"
 VALIDATION_PHASE = "validation"
+BATCH_SIZE_METRIC = "idlemesh.batch_size"
 CODE_NOT_FINITE = "not_finite"
 CODE_STORAGE_QUOTA = "storage_quota"
 CODE_ROUTINE = "routine"

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from .._base.errors import InvalidInput
 from .contract import KEEP_FILE, KEPT_DIRECTORY, KEPT_NAME_CHARACTERS, MAX_KEPT_NAME_BYTES, KeepPlan, KeepPoint
-from .metrics import parse_line, plain_sum
+from .metrics import parse_line, weighted_sum
 
 
 @dataclass(frozen=True)
@@ -83,8 +83,7 @@ def decide(plan: Plan, lines: Sequence[str]) -> tuple[dict[str, Kept], Plan]:
     best, later = dict(plan.best), []
     for point in _in_order(plan.points):
         covered = samples[point.start : point.after] if point.metric else []
-        values = [metrics[point.metric] for metrics in covered if point.metric in metrics]
-        total, count = plain_sum(values, point.sum), point.count + len(values)
+        total, count = weighted_sum(covered, point.metric, point.sum, point.count)
         if point.after > len(lines):
             start = max(point.start - len(lines), 0)
             later.append(replace(point, after=point.after - len(lines), start=start, sum=total, count=count))

@@ -1,11 +1,10 @@
 """Reads the lines that the graph runner prints for a training job; see wasm-examples/onnx/metrics.go."""
 
 import json
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from .._base.errors import VerificationFailed
-from .contract import TRAIN_PHASE, UPDATE_PHASE, VALIDATION_PHASE
+from .contract import BATCH_SIZE_METRIC, TRAIN_PHASE, UPDATE_PHASE, VALIDATION_PHASE
 
 VALIDATION_PREFIX = "val_"
 
@@ -18,12 +17,11 @@ def steps_of(lines: Iterable[str], holds_back: bool, is_complete: Callable[[], b
     only if is_complete says that the run has not been cut short.
     """
     held: dict[str, float] | None = None
-    validation: dict[str, list[float]] = defaultdict(list)
+    validation: list[dict[str, float]] = []
     for line in lines:
         phase, metrics = parse_line(line)
         if phase == VALIDATION_PHASE:
-            for name, value in metrics.items():
-                validation[name].append(value)
+            validation.append(metrics)
         elif phase == UPDATE_PHASE and held is not None:
             held |= metrics
         elif phase == TRAIN_PHASE:
@@ -45,15 +43,23 @@ def by_name(steps: Iterable[dict[str, float]]) -> dict[str, list[float]]:
     return series
 
 
-def plain_sum(values: Iterable[float], total: float = 0.0) -> float:
-    """Adds from left to right, as the runner does. The built-in sum compensates for rounding."""
-    for value in values:
-        total += value
-    return total
+def weighted_sum(samples: Iterable[dict[str, float]], name: str, total: float = 0, count: int = 0) -> tuple[float, int]:
+    """Continues the sum of a metric, weighted by the sizes of the batches, and the sum of those sizes.
+
+    It adds from left to right, as the runner does. The built-in sum would compensate for rounding.
+    """
+    for metrics in samples:
+        if name in metrics:
+            size = int(metrics.get(BATCH_SIZE_METRIC, 1))
+            total += size * metrics[name]
+            count += size
+    return total, count
 
 
-def _means(series: dict[str, list[float]]) -> dict[str, float]:
-    return {name: plain_sum(values) / len(values) for name, values in series.items()}
+def _means(samples: Sequence[dict[str, float]]) -> dict[str, float]:
+    names = dict.fromkeys(name for metrics in samples for name in metrics if name != BATCH_SIZE_METRIC)
+    sums = {name: weighted_sum(samples, name) for name in names}
+    return {name: total / count for name, (total, count) in sums.items()}
 
 
 def parse_line(line: str) -> tuple[str, dict[str, float]]:

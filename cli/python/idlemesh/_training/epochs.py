@@ -11,7 +11,7 @@ from torch.utils.data import DataLoader
 
 from .._base.errors import InvalidInput, listed, warn
 from .._base.progress import progress_bar
-from .._base.tree import checksum
+from .._base.tree import checksum, flatten
 from .._capture.evaluation import enter_evaluation, leave_evaluation
 from .._capture.function import Batch, Function
 from .._capture.objects import Path
@@ -284,8 +284,10 @@ class Schedule:
 
     def _validate(self, batch: Any) -> dict[str, torch.Tensor]:
         validate: Any = self._loop.validate
+        tensors, _ = flatten(batch)
+        size = next((len(x) for x in tensors if x.ndim), 1)  # Trainer and Lightning also take the first tensor's.
         with torch.no_grad():
-            return self.returned.convert(validate(batch), is_validation=True)
+            return self.returned.convert(validate(batch), is_validation=True, batch_size=size)
 
     def _leave_evaluation(self, _: None) -> dict[str, torch.Tensor]:
         leave_evaluation((self._evaluating or {}).values())

@@ -15,7 +15,7 @@ from .._checkpoint.checkpoint import Checkpoint
 from .._checkpoint.download import download
 from .._client.jobs import Job
 from .._compile.replay import WHOLE
-from .._format.contract import TENSORS_FILE
+from .._format.contract import BATCH_SIZE_METRIC, TENSORS_FILE
 from .._format.metrics import VALIDATION_PREFIX, parse_line
 from .._format.tensors import SampleTensor, read_tensors
 from . import saved_tensors
@@ -29,8 +29,11 @@ class Returned:
         self.tensors: dict[str, str] = {}
         """The dtype of each tensor that the validation returns, by its name."""
 
-    def convert(self, result: Any, is_validation: bool) -> dict[str, torch.Tensor]:
-        """Returns a recording's results, with the metrics first. A single number is the loss."""
+    def convert(self, result: Any, is_validation: bool, batch_size: int = 1) -> dict[str, torch.Tensor]:
+        """Returns a recording's results, with the metrics first. A single number is the loss.
+
+        The size of the batch is the weight of its metrics in a validation's mean.
+        """
         if result is None:
             return {}
         prefix = VALIDATION_PREFIX if is_validation else ""
@@ -54,6 +57,8 @@ class Returned:
                     f"a step must return a number or a dict of numbers, but {key} has shape {list(value.shape)}; "
                     "only validate can return tensors, in a dict and from its first batch on"
                 )
+        if metrics and batch_size > 1:
+            metrics[BATCH_SIZE_METRIC] = torch.full((), float(batch_size))
         return metrics | tensors
 
 

@@ -77,6 +77,9 @@ const (
 	ValidationPhase = "validation"
 )
 
+// BatchSizeMetric is the weight of a sample's other metrics in a mean. A sample without it has the weight 1.
+const BatchSizeMetric = "idlemesh.batch_size"
+
 // These limit the operator Expression, together with kernel.MaxProgram and kernel.MaxStack.
 const (
 	MaxOperands   = 3

@@ -34,7 +34,7 @@ type KeepPoint struct {
 	Highest bool   `json:"highest"`
 	// Start is the position of the first sample of the mean. Samples without the metric do not count.
 	Start int `json:"start"`
-	// Sum and Count cover the samples of the mean that earlier jobs have run.
+	// Sum and Count are the weighted sum and the total weight of the mean's samples that earlier jobs have run.
 	Sum   string `json:"sum"`
 	Count int    `json:"count"`
 }

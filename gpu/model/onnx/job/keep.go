@@ -18,6 +18,9 @@ import (
 // KeepFile is the name of the job input that lists the checkpoints to keep; see docs/internals/onnx-runner.md.
 const KeepFile = contract.KeepFile
 
+// BatchSizeMetric names the number in a line of metrics that weighs the others in a mean.
+const BatchSizeMetric = contract.BatchSizeMetric
+
 const maxKeepBytes = 32 << 20
 
 // KeptPath returns the path under /out of a variable of a kept checkpoint.
@@ -194,6 +197,10 @@ func (s *Selector) add(line []byte) error {
 		return err
 	}
 	for _, metrics := range phases {
+		weight, err := strconv.ParseFloat(cmp.Or(string(metrics[BatchSizeMetric]), "1"), 64)
+		if err != nil {
+			return err
+		}
 		for _, p := range s.summing {
 			text, ok := metrics[p.Metric]
 			if !ok {
@@ -203,8 +210,8 @@ func (s *Selector) add(line []byte) error {
 			if err != nil {
 				return err
 			}
-			p.sum += value
-			p.Count++
+			p.sum += float64(weight * value) // The conversion prevents a fused multiply-add, which Python lacks.
+			p.Count += int(weight)
 		}
 	}
 	return nil

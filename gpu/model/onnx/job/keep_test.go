@@ -39,6 +39,23 @@ func TestSelectorKeepsTheFirstOfTheBest(t *testing.T) {
 	}
 }
 
+func TestSelectorWeighsBatchesByTheirSize(t *testing.T) {
+	const text = `{"points": [{"name": "low", "after": 2, "metric": "m"}], "best": {"low": "2.5"}}`
+	plan, err := readKeepPlan(strings.NewReader(text), 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := plan.NewSelector()
+	for _, metrics := range []string{`"m":1,"` + BatchSizeMetric + `":8`, `"m":10`} {
+		if _, err := s.Observe([]byte(`{"validation":{` + metrics + "}}\n")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if s.best["low"] != 2 {
+		t.Errorf("the best mean is %v, want 2", s.best["low"])
+	}
+}
+
 func TestInvalidKeepPlansAreRefused(t *testing.T) {
 	const valid = `{"name":"a","after":2}`
 	for _, points := range []string{
