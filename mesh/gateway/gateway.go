@@ -54,16 +54,9 @@ import (
 
 // Blobs stores tenants' uploads and task outputs. *blob.Store implements it.
 type Blobs interface {
-	// PutAll stores blobs durably and retains them until the given time.
-	PutAll(until record.Millis, blobs ...[]byte) ([]record.Ref, error)
-	// Bytes returns a blob of at most max bytes.
-	Bytes(ref record.Ref, max int64) ([]byte, error)
-	// Size returns the size of a blob, and whether it is stored locally.
-	Size(ref record.Ref) (int64, bool)
-	// Fetch downloads a blob from one of its holders.
-	Fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID) error
-	// PinAll retains blobs at least until the given time.
-	PinAll(until record.Millis, refs ...record.Ref) error
+	storage.Blobs
+	// Capacity returns the bytes that the store may hold.
+	Capacity() int64
 }
 
 // Config configures a Gateway.
@@ -111,10 +104,10 @@ type Config struct {
 
 // quota returns the bytes that an account may store now.
 func (c Config) quota() int64 {
-	if store, ok := c.Blobs.(interface{ Capacity() int64 }); ok && c.Quota == 0 {
-		return max(c.MinQuota, store.Capacity()/2)
+	if c.Quota == 0 {
+		return max(c.MinQuota, c.Blobs.Capacity()/2)
 	}
-	return cmp.Or(c.Quota, c.MinQuota)
+	return c.Quota
 }
 
 // A Gateway admits and supervises jobs. It is safe for concurrent use.

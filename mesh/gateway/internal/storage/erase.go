@@ -24,25 +24,9 @@ const (
 	maxParallelForget = 64
 )
 
-// An eraser is a Blobs that can delete blobs before their pins expire.
-type eraser interface {
-	Erase(refs ...record.Ref) (int64, error)
-}
-
-func (s *Service) eraser() (eraser, error) {
-	if store, ok := s.blobs.(eraser); ok {
-		return store, nil
-	}
-	return nil, wire.Refuse(wire.Invalid, "erase: this gateway's blob store cannot erase")
-}
-
 // Erase deletes this gateway's copies of an ended job's data, except the blobs that another job retains. It is
 // idempotent.
 func (s *Service) Erase(j Job) (rep wire.EraseReply, _ error) {
-	store, err := s.eraser()
-	if err != nil {
-		return rep, err
-	}
 	// The extra hour covers outputs, whose retention starts after their upload.
 	until := max(RetainUntil(j.Value), OutputsUntil(j.Value, s.env.Now())) + record.Span(env.TransferAllowance)
 	own, shared, idle := s.claims.seal(j.Ref(), until)
@@ -53,7 +37,7 @@ func (s *Service) Erase(j Job) (rep wire.EraseReply, _ error) {
 	if err := s.Err(); err != nil {
 		return rep, err
 	}
-	n, err := store.Erase(own...)
+	n, err := s.blobs.Erase(own...)
 	if err == nil && s.env.Dir != "" {
 		err = env.WriteFile(filepath.Join(s.env.Path(erasedDir), fmt.Sprintf("%s-%d", j.Ref(), int64(until))), nil)
 	}
@@ -77,13 +61,9 @@ func (s *Service) IsErased(job record.Ref) bool { return s.claims.isErased(job) 
 func (s *Service) EraseOnProviders(
 	ctx context.Context, job record.Ref,
 ) (pending []record.NodeID, freed int64, _ error) {
-	store, err := s.eraser()
-	if err != nil {
-		return nil, 0, err
-	}
 	pending, lost, err := s.callForget(ctx, job)
 	if err == nil {
-		freed, err = store.Erase(lost...)
+		freed, err = s.blobs.Erase(lost...)
 	}
 	return pending, freed, err
 }

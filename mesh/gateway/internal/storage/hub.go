@@ -32,11 +32,6 @@ const (
 	hubProgressInterval = 250 * time.Millisecond
 )
 
-// A verifyingStore can store a blob on condition that it has a given hash.
-type verifyingStore interface {
-	PutExpected(ctx context.Context, want record.Blob, plain io.Reader) error
-}
-
 // A hubPart is a wire.HubPart that has been checked.
 type hubPart struct {
 	wire.HubPart
@@ -48,8 +43,7 @@ type hubPart struct {
 func (s *Service) fetchFromHub(
 	ctx context.Context, c wire.Caller, q wire.HubRequest, send func(wire.HubProgress) error,
 ) error {
-	store, ok := s.blobs.(verifyingStore)
-	if !ok || s.hub.URL == "" {
+	if s.hub.URL == "" {
 		return nil
 	}
 	parts, err := checkHubRequest(q)
@@ -79,7 +73,7 @@ func (s *Service) fetchFromHub(
 		}
 	}
 	defer s.hubUse.end(account)
-	return s.fetchParts(ctx, store, c.ID, q.File, parts, send)
+	return s.fetchParts(ctx, c.ID, q.File, parts, send)
 }
 
 // checkHubRequest returns a request's parts in the order of the file.
@@ -122,8 +116,7 @@ func (s *Service) missingParts(tenant record.NodeID, parts []hubPart) (missing [
 
 // fetchParts stores blobs until one fails. Those before it stay, so the tenant uploads only the rest.
 func (s *Service) fetchParts(
-	ctx context.Context, store verifyingStore, tenant record.NodeID, f wire.HubFile, parts []hubPart,
-	send func(wire.HubProgress) error,
+	ctx context.Context, tenant record.NodeID, f wire.HubFile, parts []hubPart, send func(wire.HubProgress) error,
 ) error {
 	parts, total := s.missingParts(tenant, parts) // An earlier request of the account may have fetched them by now.
 	var end int64
@@ -146,7 +139,7 @@ func (s *Service) fetchParts(
 		}
 		plain := p.conversion.Reader(file.Range(ctx, p.Excerpt.Offset, p.Excerpt.Length))
 		source := &failureNoter{Reader: io.TeeReader(plain, &progress)}
-		switch err := store.PutExpected(ctx, p.Blob, source); {
+		switch err := s.blobs.PutExpected(ctx, p.Blob, source); {
 		case err == nil:
 			s.Uploaded(tenant, p.Blob.Ref)
 		case ctx.Err() != nil:

@@ -31,18 +31,14 @@ func (s *Service) Room(tenant record.NodeID) uint64 {
 // abandon takes the caller's uploads that no job claims off its quota, and deletes them. It deletes only what the
 // caller has sent in full, so knowing a hash is not enough to delete a blob.
 func (s *Service) abandon(ctx context.Context, c wire.Caller, q wire.AbandonRequest) (wire.Ack, error) {
-	store, err := s.eraser()
-	if err == nil {
-		err = s.env.AwaitReady(ctx)
-	}
-	if err != nil {
+	if err := s.env.AwaitReady(ctx); err != nil {
 		return wire.Ack{}, err
 	}
 	own := slices.DeleteFunc(q.Blobs, func(ref record.Ref) bool {
 		_, here := s.blobs.Size(ref)
 		return !here || s.claims.isClaimed(ref) || !s.uploads.has(c.ID, ref) || !s.access.isCounted(c.ID, ref)
 	})
-	if _, err := store.Erase(own...); err != nil {
+	if _, err := s.blobs.Erase(own...); err != nil {
 		return wire.Ack{}, err
 	}
 	for _, ref := range own {

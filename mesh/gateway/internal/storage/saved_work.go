@@ -22,13 +22,10 @@ func (s *Service) KeepSavedWork(lease record.Signed[record.Lease], w wire.SavedW
 		return err
 	}
 	if lease.Value.Bid.By() == s.env.ID { // This node's own trace was not uploaded, so no quota counts it.
-		s.holder().Retire(m.Trace.Events.Ref)
+		s.blobs.Retire(m.Trace.Events.Ref)
 		return nil
 	}
-	store, err := s.eraser()
-	if err == nil {
-		_, err = store.Erase(s.releaseUploads(lease.Value.Bid.By(), []record.Ref{m.Trace.Events.Ref})...)
-	}
+	_, err = s.blobs.Erase(s.releaseUploads(lease.Value.Bid.By(), []record.Ref{m.Trace.Events.Ref})...)
 	return err
 }
 

@@ -75,19 +75,14 @@ func (s *Service) writeSnapshot(job record.Ref, shard uint32, f snapshotFile) er
 // because it has its own hold on the snapshot from which its lease resumed.
 func (s *Service) ReleaseSnapshot(j Job, provider record.NodeID, snapshot record.Blob, mayBeNeeded bool) {
 	s.access.uncount(provider, snapshot)
-	store, ok := s.blobs.(interface {
-		MarkStale(record.Ref)
-		Retire(...record.Ref)
-	})
 	switch {
-	case !ok:
 	case mayBeNeeded || s.claims.isShared(snapshot.Ref): // A provider may have named another task's blob as its own.
 	case j.Value.HasParts() && !j.Value.HasEvidence(): // The parts of such a job lie between its snapshots.
-		store.MarkStale(snapshot.Ref)
+		s.blobs.MarkStale(snapshot.Ref)
 	case s.access.mayRead(j.By(), snapshot.Ref, s.env.Now()): // The tenant may be about to download it.
-		store.MarkStale(snapshot.Ref)
+		s.blobs.MarkStale(snapshot.Ref)
 	default:
-		store.Retire(snapshot.Ref)
+		s.blobs.Retire(snapshot.Ref)
 	}
 }
 

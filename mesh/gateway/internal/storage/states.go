@@ -37,31 +37,6 @@ type keptState struct {
 	provider record.NodeID // which has saved that
 }
 
-// A holdingStore is a Blobs whose blobs can be kept without a pin, as those of a blob.Store.
-type holdingStore interface {
-	Hold(...record.Ref) (release func())
-	Discard(...record.Ref)
-	Retire(...record.Ref)
-	Keep(name string, refs ...record.Ref) error
-	KeptNames() []string
-}
-
-// noHolds is the holdingStore of a store that deletes nothing.
-type noHolds struct{}
-
-func (noHolds) Hold(...record.Ref) func()        { return func() {} }
-func (noHolds) Discard(...record.Ref)            {}
-func (noHolds) Retire(...record.Ref)             {}
-func (noHolds) Keep(string, ...record.Ref) error { return nil }
-func (noHolds) KeptNames() []string              { return nil }
-
-func (s *Service) holder() holdingStore {
-	if store, ok := s.blobs.(holdingStore); ok {
-		return store
-	}
-	return noHolds{}
-}
-
 // The blob store keeps a job's blobs under these prefixes, each followed by the job's hash.
 const (
 	settledState  = "state-"
@@ -71,14 +46,14 @@ const (
 
 // keep replaces one of a job's kept sets. It only logs a failure, because a hold or a pin protects the blobs for now.
 func (s *Service) keep(prefix string, job record.Ref, refs ...record.Ref) {
-	if err := s.holder().Keep(prefix+job.String(), refs...); err != nil {
+	if err := s.blobs.Keep(prefix+job.String(), refs...); err != nil {
 		s.env.Log.Warn("cannot protect a job's data across a restart", "job", job.JobID(), "err", err)
 	}
 }
 
 // dropEndedStates gives up the snapshots of the services that have ended while this gateway was off.
 func (s *Service) dropEndedStates() {
-	for _, name := range s.holder().KeptNames() {
+	for _, name := range s.blobs.KeptNames() {
 		for _, prefix := range []string{settledState, receivedState} {
 			rest, isState := strings.CutPrefix(name, prefix)
 			if job, err := record.ParseRef(rest); isState && err == nil && !s.jobs.IsOpen(job) {
@@ -169,12 +144,12 @@ func (s *Service) KeepState(j Job, manifest record.Ref, provider record.NodeID) 
 // replaceStateLocked holds a service's new snapshot in place of the previous one, and moves the charge on the tenant's
 // quota to it. All that the lease has uploaded is marked for deletion as soon as nothing holds it.
 func (s *Service) replaceStateLocked(j Job, k *keptState, manifest record.Ref, m record.Manifest) {
-	blobs, store := m.State.Blobs(), s.holder()
-	release := store.Hold(append(refsOf(blobs), manifest)...)
+	blobs := m.State.Blobs()
+	release := s.blobs.Hold(append(refsOf(blobs), manifest)...)
 	s.keep(settledState, j.Ref(), append(refsOf(blobs), manifest)...)
 	all := append(refsOf(savedBlobs(m)), manifest)
 	s.claims.add(j.Ref(), RetainUntil(j.Value), all...)
-	store.Discard(all...)
+	s.blobs.Discard(all...)
 
 	until := RetainUntil(j.Value) // The service may sleep until it expires.
 	s.access.uncount(j.By(), k.snapshot.Blobs()...)
@@ -202,7 +177,7 @@ func (s *Service) copyState(ctx context.Context, j Job) error {
 	s.states.mu.Lock()
 	defer s.states.mu.Unlock()
 	if k.wanted != manifest && k.manifest != manifest { // A check may hold it, but nothing else will.
-		s.holder().Discard(append(refsOf(snapshot.Blobs()), manifest)...)
+		s.blobs.Discard(append(refsOf(snapshot.Blobs()), manifest)...)
 	}
 	return err
 }
@@ -282,14 +257,13 @@ func (s *Service) HoldEvidence(manifest, origin record.Ref) (release func()) {
 	if snapshot, err := s.ReadState(origin); err == nil {
 		refs = append(refs, refsOf(snapshot.Blobs())...)
 	}
-	store := s.holder()
-	end := store.Hold(refs...)
+	end := s.blobs.Hold(refs...)
 	return func() {
 		end()
 		// The store forgets at a restart which blobs may be deleted, so these are marked again. That must wait until the
 		// gateway is ready, because only then is the service's latest snapshot held against deletion.
 		if s.env.IsReady() {
-			store.Retire(refs...)
+			s.blobs.Retire(refs...)
 		}
 	}
 }

@@ -16,6 +16,7 @@ package storage
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -26,13 +27,25 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Blobs is the blob store. See gateway.Blobs.
+// Blobs is what the service needs from blob.Store, which documents the methods.
 type Blobs interface {
 	PutAll(until record.Millis, blobs ...[]byte) ([]record.Ref, error)
+	PutExpected(ctx context.Context, want record.Blob, plain io.Reader) error
 	Bytes(ref record.Ref, max int64) ([]byte, error)
 	Size(ref record.Ref) (int64, bool)
 	Fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID) error
+
+	// These methods protect blobs from deletion.
 	PinAll(until record.Millis, refs ...record.Ref) error
+	Hold(...record.Ref) (release func())
+	Keep(name string, refs ...record.Ref) error
+	KeptNames() []string
+
+	// These methods delete blobs, or allow that.
+	MarkStale(record.Ref)
+	Retire(...record.Ref)
+	Discard(...record.Ref)
+	Erase(...record.Ref) (bytes int64, _ error)
 }
 
 // Jobs is what the service needs from the job supervisor.

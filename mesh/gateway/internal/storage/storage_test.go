@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/envtest"
 )
@@ -31,7 +32,12 @@ func (j *fakeJobs) RestoreData(_ context.Context, job record.Ref) error {
 func newService(t *testing.T) (*Service, *fakeJobs) {
 	t.Helper()
 	e, jobs := envtest.New(t, envtest.Config{}).Env, &fakeJobs{}
-	s := New(e, Config{Quota: func() int64 { return 1000 }, Jobs: jobs})
+	store, err := blob.Open("", nil, blob.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { store.Close() })
+	s := New(e, Config{Blobs: store, Quota: func() int64 { return 1000 }, Jobs: jobs})
 	e.Work.Go(s.Run)
 	return s, jobs
 }

@@ -35,6 +35,8 @@ type Blobs interface {
 	Usage() (used, kept int64)
 	Hold(...record.Ref) (release func()) // The function may be called more than once.
 	PinAll(until record.Millis, refs ...record.Ref) error
+	Keep(name string, refs ...record.Ref) error
+	Discard(...record.Ref)
 }
 
 // A Lease describes what the delivery of an ended lease needs.
@@ -111,12 +113,7 @@ func (t *Table) Keep(l Lease) (err error) {
 
 // keepRequests protects a lease's large requests while the node is off, because nothing could reproduce them.
 func (t *Table) keepRequests(lease record.Ref, requests []record.Ref) error {
-	if store, ok := t.blobs.(interface {
-		Keep(string, ...record.Ref) error
-	}); ok {
-		return store.Keep("requests-"+lease.String(), requests...)
-	}
-	return nil
+	return t.blobs.Keep("requests-"+lease.String(), requests...)
 }
 
 // merge adds what l lists to the lease's entry, and holds the blobs that are new. It returns the merged lease, and
@@ -151,9 +148,7 @@ func (t *Table) merge(l Lease) (_ Lease, changed bool) {
 
 func (t *Table) holdRequests(l Lease) (discard func()) {
 	release := t.blobs.Hold(l.Requests...)
-	if store, ok := t.blobs.(interface{ Discard(...record.Ref) }); ok {
-		store.Discard(l.Requests...)
-	}
+	t.blobs.Discard(l.Requests...)
 	return release
 }
 
