@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"math"
 	"slices"
@@ -163,7 +162,7 @@ func (c *Client) withJobGateway(
 	}
 	for _, id := range c.picker.Order(ids) {
 		err = c.picker.Call(ctx, id, f)
-		if refusal := (*wire.Error)(nil); !errors.As(err, &refusal) || refusal.Text != wire.NotTheJobsGateway {
+		if !wire.Has(err, wire.NotJobsGateway) {
 			break
 		}
 	}

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"errors"
 	"fmt"
 	"idlemesh/ledger/record"
 )
@@ -23,10 +22,7 @@ type Admitted struct {
 const UploadFirst = "upload it first"
 
 // IsNotUploaded reports whether a gateway refused a job because it lacks one of the job's blobs.
-func IsNotUploaded(err error) bool {
-	var e *Error
-	return errors.As(err, &e) && e.Code == Invalid && e.Next == UploadFirst
-}
+func IsNotUploaded(err error) bool { return Has(err, NotUploaded) }
 
 // RefuseRegion returns the error for a job that names a gateway or an auditor outside its region.
 func RefuseRegion(node record.NodeID, region string) error {

@@ -13,10 +13,8 @@ import (
 	"iter"
 	"log/slog"
 	"net/http"
-	"strings"
 	"time"
 
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
@@ -115,15 +113,9 @@ func (x *Exchange) Reconcile(ctx context.Context, id string) error {
 	return failed
 }
 
-// isRefusal reports whether err is the ledger's refusal of an entry for the given reason. It compares texts, because
-// only an error's text crosses the network.
-func isRefusal(err, reason error) bool {
-	return err != nil && strings.Contains(err.Error(), reason.Error())
-}
-
 func (x *Exchange) deposit(ctx context.Context, d record.Deposit) error {
 	err := write(ctx, x.Ledger, d.External, record.Entry{Kind: record.TypeDeposit, Deposit: &d})
-	if isRefusal(err, account.ErrDuplicate) { // The operator has credited the payment by hand.
+	if wire.Has(err, wire.AlreadyDone) { // The operator has credited the payment by hand.
 		return nil
 	}
 	return err
@@ -140,11 +132,11 @@ func (x *Exchange) reverse(ctx context.Context, payment string, o Order, r Rever
 	// The idempotency key includes the purchase, because an earlier release may have recorded the reversal without it.
 	err := write(ctx, x.Ledger, r.ID+back.Purchase, record.Entry{Kind: record.TypeChargeback, Chargeback: &back})
 	switch {
-	case isRefusal(err, account.ErrNoPurchase) && r.Undone:
+	case wire.Has(err, wire.NoPurchase) && r.Undone:
 		return nil
-	case isRefusal(err, account.ErrNoPurchase):
+	case wire.Has(err, wire.NoPurchase):
 		return fmt.Errorf("%w: meshctl exchange chargeback %s %v --external %s --approve", err, o.Account, credits, r.ID)
-	case err != nil && !isRefusal(err, account.ErrDuplicate):
+	case err != nil && !wire.Has(err, wire.AlreadyDone):
 		return err
 	case r.Undone: // The chargeback may have taken granted credits, so returning purchased ones could create some.
 		return x.deposit(ctx, record.Deposit{To: o.Account, Amount: credits, External: r.ID + ":undone"})

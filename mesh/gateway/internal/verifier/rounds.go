@@ -35,7 +35,8 @@ type retryState struct {
 // examineUntilDecided sets a case's verdict. It reports false if the gateway stops or the case is withdrawn first.
 func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 	begin := time.Now()
-	for pause := time.Second; ; pause = min(2*pause, wire.EvidenceRetry) {
+	pauses := delay.Backoff(time.Second, wire.EvidenceRetry)
+	for {
 		c.beginRound(v.env.Now())
 		err := v.examine(ctx, c)
 		if err == nil && c.due != 0 {
@@ -58,6 +59,7 @@ func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
 			return true
 		}
 		v.postpone(c, err)
+		pause := pauses.NextBackOff()
 		// Jitter keeps two cases from retrying in step, and taking a checker's only slot from each other between parts.
 		jitter := rand.N(pause / 16)
 		if !delay.Sleep(ctx, pause+jitter) || v.isWithdrawn(c) {

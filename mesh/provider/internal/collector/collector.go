@@ -68,12 +68,8 @@ func (c *Collector) awaitLease(ctx context.Context, l *lease.Lease, signed recor
 		return false
 	}
 	var since time.Time // when the keepers first reported the lease as missing
-	for wait := leaseCheckDelay; ; wait = min(2*wait, leaseTimeout/4) {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(wait):
-		}
+	pauses := delay.Backoff(leaseCheckDelay, leaseTimeout/4)
+	for delay.Sleep(ctx, pauses.NextBackOff()) {
 		err := c.env.Ledger.VerifyLogged(ctx, signed)
 		switch {
 		case err == nil || ctx.Err() != nil:
@@ -88,6 +84,7 @@ func (c *Collector) awaitLease(ctx context.Context, l *lease.Lease, signed recor
 			since = time.Now()
 		}
 	}
+	return false
 }
 
 // dropIfCut cancels a run and frees its slot if the ledger shows that its lease has ended without a renewal.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/provider/internal/draws"
 	"idlemesh/mesh/provider/internal/journal"
 	"idlemesh/mesh/provider/internal/lease"
@@ -159,17 +160,13 @@ func (ex *Executor) Push(ctx context.Context, refs []record.Ref, gateway record.
 	}
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout+ex.uploadAllowance(refs))
 	defer cancel()
-	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 4*time.Second) {
+	pauses := delay.Backoff(100*time.Millisecond, 4*time.Second)
+	for {
 		err := ex.env.Blobs.PushAll(ctx, refs, gateway, nil)
 		if err == nil {
 			return nil
 		}
-		if lease.IsRefusal(err) {
-			return fmt.Errorf("upload to gateway: %w", err)
-		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if lease.IsRefusal(err) || !delay.Sleep(ctx, pauses.NextBackOff()) {
 			return fmt.Errorf("upload to gateway: %w", err)
 		}
 	}
