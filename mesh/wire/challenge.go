@@ -38,9 +38,3 @@ type SpeedLimit struct {
 type IdentifyReply struct {
 	UUIDs []string `cbor:"1,keyasint"`
 }
-
-// RefuseTrust returns the error that a gateway of an earlier release gives if its mesh lacks record.Needs.Trust.
-func RefuseTrust() *Error {
-	return &Error{Code: Invalid, Text: "--badge, --isolation and --provider need a mesh at feature level 4",
-		Next: "have the operator run meshctl mesh upgrade"}
-}

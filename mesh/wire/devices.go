@@ -19,12 +19,6 @@ type Device struct {
 // StateFailed is the Offer.State of a device that is withdrawn until it passes a health check.
 const StateFailed = "failed"
 
-// RefuseGPUs returns the error that a gateway of an earlier release gives if its mesh lacks record.Needs.GPUs.
-func RefuseGPUs() *Error {
-	return &Error{Code: Invalid, Text: "--gpus, and modules that select a device, need a mesh at feature level 3",
-		Next: "have the operator run meshctl mesh upgrade"}
-}
-
 // PerDevice returns one NodeInfo for each of the node's devices.
 func (n NodeInfo) PerDevice() (all []NodeInfo) {
 	for _, o := range append([]Offer{n.Offer}, n.More...) {

@@ -32,12 +32,6 @@ func Greet(ctx context.Context, o Opener, id record.NodeID) (HelloReply, error) 
 // the role that serves the RPC, or the RPC is newer than its release.
 func IsUnknownRPC(err error) bool { return Has(err, UnknownRPC) }
 
-// RefuseOwnKernels returns the error for a job with own kernels in a mesh below record.LevelOwnKernels.
-func RefuseOwnKernels() error {
-	return &Error{Code: Invalid, Text: "a module with its own kernels needs feature level 9",
-		Next: "have the operator run meshctl mesh upgrade"}
-}
-
 // A FeatureAdvert renews a provider's advert and states the provider's features. The features are not part of the
 // signed advert, because gateways of older releases reject unknown fields.
 type FeatureAdvert struct {

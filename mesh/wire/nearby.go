@@ -95,9 +95,3 @@ func MeasureRTT(ctx context.Context, o Opener, id record.NodeID) (time.Duration,
 	}
 	return max(time.Since(begin), time.Microsecond), nil
 }
-
-// RefuseNearby returns the error that a gateway of an earlier release gives if its mesh lacks record.Nearby.
-func RefuseNearby() *Error {
-	return &Error{Code: Invalid, Text: "--near me needs a mesh at feature level 2",
-		Next: "use --near with a gateway, or have the operator run meshctl mesh upgrade"}
-}

@@ -15,16 +15,22 @@ type deprecatedNames map[string]types.Object
 
 var deprecationNotice = regexp.MustCompile(`(?m)^Deprecated\b`)
 
+// withdrawn matches the names that served only software from before the release, and that its manual does not show.
+// They count as deprecated, and the changelog lists them.
+var withdrawn = regexp.MustCompile(`^\./(mesh/wire\.Refuse(GPUs|Nearby|OwnKernels|Trust)|` +
+	`gpu/model/train/finetune\.\(\*Run\)\.(Reader2)?ScratchBytes|` +
+	`gpu/model/train/transformer\.\(\*Network\)\.(Scratch|FixedLayout)Bytes)$`)
+
 // collect adds a package's deprecated constants, variables, types, functions and methods.
 func (d deprecatedNames) collect(p *packages.Package) {
 	dir := "." + strings.TrimPrefix(p.PkgPath, p.Module.Path)
 	add := func(comment string, names ...*ast.Ident) {
-		if !deprecationNotice.MatchString(comment) {
-			return
-		}
 		for _, name := range names {
 			obj := p.TypesInfo.Defs[name]
-			d[dir+"."+receiverPrefix(obj)+obj.Name()] = obj
+			key := dir + "." + receiverPrefix(obj) + name.Name
+			if deprecationNotice.MatchString(comment) || withdrawn.MatchString(key) {
+				d[key] = obj
+			}
 		}
 	}
 	for _, file := range p.Syntax {

@@ -142,13 +142,6 @@ func (r *Run) Release(free func(kernel.Buffer)) { r.net.Release(free) }
 // Clear zeroes those buffers instead, so that the next step allocates nothing. A snapshot omits memory that is zero.
 func (r *Run) Clear() error { return r.net.Clear() }
 
-// ScratchBytes returns the size of those buffers, and a bound for their size in a module that says "reader 1" in its
-// Signature.
-func (r *Run) ScratchBytes() (now, reader1 uint64) { return r.net.ScratchBytes() }
-
-// Reader2ScratchBytes returns such a bound for a module that says "reader 2".
-func (r *Run) Reader2ScratchBytes() uint64 { return r.net.FixedLayoutBytes() }
-
 // An Output is a file that a run produces.
 type Output struct {
 	Name  string

@@ -17,7 +17,6 @@ import (
 )
 
 func main() {
-	kernel.RequireVersion7()
 	columns := flag.Uint("n", 0, "give the commands this N instead of the one that the kernel's trial has")
 	flag.Parse()
 	name := flag.Arg(0)
