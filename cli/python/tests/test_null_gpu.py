@@ -13,7 +13,7 @@ import torch
 from campaigns import long_case
 from cases import own_loss
 
-GPU = Path(__file__).parents[3] / "gpu"
+GPU = Path(__file__).parents[3] / "gpu" / "device"
 
 
 def small_llama(tokens=2048, layers=2):
