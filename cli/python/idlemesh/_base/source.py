@@ -123,4 +123,6 @@ def describe(location: Location) -> str:
 
 def shortened(file: str) -> str:
     """Returns a path relative to the working directory if it lies within that."""
-    return file.removeprefix(os.getcwd() + os.sep)
+    with suppress(FileNotFoundError):  # The script may have removed that directory.
+        return file.removeprefix(os.getcwd() + os.sep)
+    return file
