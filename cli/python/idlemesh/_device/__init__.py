@@ -8,6 +8,7 @@ tensors and runs its graphs, with a program called the *runner*.
   client's copy of its elements, if it has one. Its *loan* is a further copy that the script's NumPy arrays share. Its
   *upload* is what must be sent before the device can use it.
 - An `Entry` is a queued call, and a `Segment` is the part of the queue that becomes one graph.
+- A `Step` says which `Phase` of a training step the script is in, which decides where the queue is cut.
 - A call's *signature* is its operator, the layouts of its operands and its other arguments; see _capture/signatures.py.
 - The *form* of a call or of a segment is all of it but its integers. Segments of one form differ only in their sizes.
 - To *lower* a segment is to compile it into a graph of the runner's operators.

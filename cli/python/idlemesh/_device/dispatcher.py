@@ -29,6 +29,7 @@ from .executor import Executor
 from .memory import have_same_bytes, is_shared
 from .signatures import DeviceSignature, Route, is_storable
 from .statistics import Statistics
+from .step import Phase
 from .tensor import DeviceTensor, wrap
 
 _MAX_ENTRIES = 50_000
@@ -36,7 +37,8 @@ _MAX_ENTRIES = 50_000
 # of the model.
 _MAX_ENTRIES_AT_MODEL_CALL = 10_000
 _MAX_LOCATIONS = 200_000
-_VIEW, _QUEUE = Route.VIEW, Route.QUEUE  # Looking up an enum's member in every call would be slow.
+# Looking up an enum's member in every call would be slow.
+_VIEW, _QUEUE, _FORWARD = Route.VIEW, Route.QUEUE, Phase.FORWARD
 
 Handler = Callable[[Any, Sequence[Any], dict[str, Any]], Any]
 
@@ -52,10 +54,7 @@ class Dispatcher:
             aten.set_.source_Tensor: self._set,
         }
         """The function that handles each operator. An operator that has none gets one at its first call."""
-        self.model_depth = 0
-        """The depth of nested calls of a model on the device. It is zero outside the model."""
-        self.is_within_step = False
-        """Whether a forward pass has begun since an optimizer's last step."""
+        self.step = executor.step
         self.has_tensors = False
         """Whether anything has moved to the device."""
         self._handlers_by_identity: dict[int, Handler] = {}  # Hashing an operator would call a Python function.
@@ -71,9 +70,6 @@ class Dispatcher:
         self._signatures = SignatureCache(DeviceSignature)
         # This has the device's copy of each host tensor that the queue reads, by the host tensor's ID.
         self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}
-        # This is true while autograd has recorded calls whose backward pass is still to come.
-        self._is_forward_open = False
-        self._has_backward = False  # This is true if a backward pass or a step has ended since the queue was last sent.
 
         # Each queued call keeps its source line for error messages, but walking the stack takes as long as the rest of
         # the call. _path is a hash of the calls since the queue was last sent, and a call gets the line that was found
@@ -151,7 +147,7 @@ class Dispatcher:
 
     def begin_model_call(self) -> None:
         """Sends the queue before an outermost call of a module, which is where an ordinary loop repeats itself."""
-        if not self._is_forward_open or len(self._executor.entries) > _MAX_ENTRIES_AT_MODEL_CALL:
+        if self.step.phase is not _FORWARD or len(self._executor.entries) > _MAX_ENTRIES_AT_MODEL_CALL:
             self.flush()
 
     @contextmanager
@@ -161,16 +157,15 @@ class Dispatcher:
         Other threads cannot queue calls meanwhile.
         """
         with self._lock:
-            self.model_depth += 1
+            self.step.model_depth += 1
             try:
                 yield
             finally:
-                self.model_depth -= 1
+                self.step.model_depth -= 1
 
     def end_backward(self) -> None:
         self._statistics.backward_passes += 1
-        self._is_forward_open = False
-        self._has_backward = True
+        self.step.end_backward()
 
     def end_step(self) -> None:
         with self.outside_script():
@@ -178,8 +173,7 @@ class Dispatcher:
             self._collector.after_step(len(self._executor.entries))
             if self._executor.entries:
                 self._executor.end_step()
-            self._is_forward_open = self.is_within_step = False
-            self._has_backward = True
+            self.step.end_optimizer()
 
     def flush(self) -> None:
         if self._executor.entries:
@@ -209,9 +203,9 @@ class Dispatcher:
             return
         self._require_own_process()
         if will_write:
-            self._executor.read_before_write(buffers, self.is_within_step)
+            self._executor.read_before_write(buffers)
         else:
-            self._executor.read(buffers, self.is_within_step, self._is_forward_open)
+            self._executor.read(buffers)
         self._note_if_sent()
 
     def _settle_loan(self, buffer: Buffer) -> None:
@@ -245,7 +239,7 @@ class Dispatcher:
             self._copies.clear()
             self._collector.after_queue()
             self._path = 0
-            self._is_forward_open = self._has_backward = False
+            self.step.note_sent()
 
     def _handler_of(self, op: Any) -> Handler:
         """Returns the function that handles all calls of an operator."""
@@ -287,7 +281,7 @@ class Dispatcher:
     def _zeros_like(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         layout = args[0]._value.layout
         is_plain = kwargs.get("dtype") in (None, layout.dtype) and kwargs.get("layout") in (None, torch.strided)
-        is_state = args[0]._value.buffer.is_parameter and not self._is_forward_open and not self.model_depth
+        is_state = args[0]._value.buffer.is_parameter and not self.step.is_in_forward
         is_contiguous = layout == Layout.of_shape(layout.shape, layout.dtype)
         if is_plain and is_state and is_contiguous and layout.dtype.is_floating_point and 0 not in layout.shape:
             return self.zeros(layout)
@@ -346,7 +340,7 @@ class Dispatcher:
         kwargs: dict[str, Any],
     ) -> Any:
         """Appends a call to the queue, and returns its results. The call may still turn out to run on the client."""
-        if not self._is_forward_open:
+        if self.step.phase is not _FORWARD:
             if _is_tracked(tensors):
                 self._begin_forward()
             elif tensors and not tensors[0]._value.buffer.is_used and self._is_before_first_use(tensors):
@@ -388,16 +382,16 @@ class Dispatcher:
         return returned
 
     def _begin_forward(self) -> None:
-        if self._has_backward:
+        if self.step.is_ready_to_send:
             self.flush()
-        self._is_forward_open = self.is_within_step = True
+        self.step.begin_forward()
 
     def _is_before_first_use(self, tensors: Any) -> bool:
         """Reports whether a call is part of setting a model up, such as initialising a weight that no graph has used.
 
         Such a call is cheaper to run on the client than to compile.
         """
-        if self._is_forward_open or self.model_depth:
+        if self.step.is_in_forward:
             return False
         own = [tensor for tensor in tensors if isinstance(tensor, DeviceTensor)]
         return not any(tensor._value.buffer.is_used for tensor in own) and not _is_tracked(own)
@@ -475,7 +469,7 @@ class Dispatcher:
                 self._statistics.note_client_call(name_of(op), reason, size, here())
             returned = {id(hosts[id(x)]): x for x in written}
             mirrors = {host.untyped_storage()._cdata for host in hosts.values()}
-            stays = is_set_up and not self._is_forward_open and not self.model_depth and not schema_of(op).is_view
+            stays = is_set_up and not self.step.is_in_forward and not schema_of(op).is_view
 
             def for_script(x: torch.Tensor) -> torch.Tensor:
                 if id(x) in returned:

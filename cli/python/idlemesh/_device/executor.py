@@ -1,7 +1,6 @@
 """Sends the queue to the service, and fetches the elements that the script reads."""
 
 import math
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
@@ -22,6 +21,7 @@ from .outbox import Outbox
 from .segment import Segment, Structures, changed_buffers, needed_entries
 from .signatures import Route
 from .statistics import Statistics
+from .step import Boundary, Phase, Step
 
 # Every graph has a last result that only carries its memory budget. It is stored under this ID, and never read.
 _UNUSED = 0
@@ -68,21 +68,18 @@ class Executor:
 
     A script may read tensors while it handles an exception, for example to save its model after Ctrl-C. When the script
     is continued, it does not repeat those reads. They are therefore *provisional*: a replay may skip them, and they
-    leave the device's tensors as they were after the last whole step. An exception that the script is still handling
-    when it takes a step has not interrupted it, as when it trains because it has found no checkpoint.
+    leave the device's tensors as they were after the last whole step.
     """
 
     def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics) -> None:
         self.entries: list[Entry] = []
+        self.step = Step()
         self._outbox = outbox
         self._graphs = graphs
         self._statistics = statistics
         self._stored: dict[int, Buffer] = {}  # The service holds these buffers, by their IDs.
         self._structures = Structures()
         self._checksum = Checksum()
-        self._end_of_step = 0  # This many entries lead up to the end of an optimizer's step that has not been sent.
-        self._data_of_step = 0  # This was Checksum.data at the end of that step.
-        self._exception_of_step: BaseException | None = None  # The script was handling this at its last step.
         self._reads_in_a_row = 0
         self._failure: BaseException | None = None
         self.is_refused = False
@@ -99,9 +96,7 @@ class Executor:
 
         The graph is sent later, when the script has dropped the gradients, which the device then need not store.
         """
-        self._end_of_step = len(self.entries)
-        self._data_of_step = self._checksum.data
-        self._exception_of_step = sys.exception()
+        self.step.set_boundary(Boundary(len(self.entries), self._checksum.data))
         if self._outbox.is_dry_run:
             self.finish()
 
@@ -119,38 +114,42 @@ class Executor:
 
     def abandon(self) -> None:
         """Drops the unfinished step after the script has failed."""
-        del self.entries[self._end_of_step :]
+        boundary = self.step.boundary
+        del self.entries[0 if boundary is None else boundary.entries :]
 
     def close(self) -> None:
         self._failure = self._failure or Error("the tensor was on the mesh, and the script's run there has ended")
         self._outbox.close()
 
-    def read(self, buffers: Sequence[Buffer], is_within_step: bool, is_before_backward: bool) -> None:
+    def read(self, buffers: Sequence[Buffer]) -> None:
         """Gives buffers their mirrors, with at most one round trip.
 
         In order of preference, it computes them on the client, downloads them without running the queue, computes them
         in a preview, or runs the whole queue first. It also fetches small tensors that the script is likely to read
         next.
         """
+        self._read(buffers, is_before_backward=self.step.phase is Phase.FORWARD)
+
+    def _read(self, buffers: Sequence[Buffer], is_before_backward: bool) -> None:
         missing = [buffer for buffer in buffers if buffer.mirror is None]
         if not missing:
             return
         changed = changed_buffers(self.entries)
-        missing = [buffer for buffer in missing if not self._compute_here(buffer, changed, is_within_step)]
+        missing = [buffer for buffer in missing if not self._compute_here(buffer, changed)]
         if not missing:
             return
-        is_provisional = self._is_interrupted()
+        is_provisional = self.step.is_interrupted
         with self._failing_for_good():
             if is_provisional:
                 self._send_step(frees=False)
                 changed = changed_buffers(self.entries)
             if changed.isdisjoint(missing):
-                self._fetch(missing, self._ahead_of(missing[0], changed), changed, is_within_step, is_provisional)
+                self._fetch(missing, self._ahead_of(missing[0], changed), changed, is_provisional)
                 return
             live = {buffer for buffer in changed if buffer.owner() is not None}
             created = (value.buffer for entry in self.entries for value in entry.results)
             tiny = [buffer for buffer in created if buffer in live and _elements(buffer) <= _TINY]
-            if is_provisional or is_before_backward and not self._end_of_step and self._would_keep_much(live):
+            if is_provisional or is_before_backward and self.step.boundary is None and self._would_keep_much(live):
                 # A script that reads one weight usually reads them all, and each preview would repeat the step.
                 weights = filter(self.is_stored, live) if any(map(self.is_stored, missing)) else ()
                 if self._preview(missing, {*tiny, *weights}, is_provisional):
@@ -158,13 +157,13 @@ class Executor:
             self._send_step()
             self._run_rest()
             ahead = [buffer for buffer in tiny if _elements(buffer) == 1 or is_before_backward]
-            self._fetch(missing, ahead, set(), is_within_step, is_provisional=False)
+            self._fetch(missing, ahead, set(), is_provisional=False)
 
-    def read_before_write(self, buffers: Sequence[Buffer], is_within_step: bool) -> None:
+    def read_before_write(self, buffers: Sequence[Buffer]) -> None:
         """Gives buffers their mirrors, and runs the queued calls that may read them, before the client changes them."""
         if self._outbox.is_dry_run and any(buffer.is_used for buffer in buffers):
             self.finish()
-        self.read(buffers, is_within_step, is_before_backward=False)
+        self._read(buffers, is_before_backward=False)
         if any(buffer.is_used for buffer in buffers):
             self.flush()
 
@@ -207,12 +206,7 @@ class Executor:
         for buffer in targets:
             buffer.mirror = None
 
-    def _is_interrupted(self) -> bool:
-        """Reports whether the script is handling an exception that it has met since its last step."""
-        handled = sys.exception()
-        return handled is not None and handled is not self._exception_of_step
-
-    def _compute_here(self, buffer: Buffer, changed: set[Buffer], is_within_step: bool) -> bool:
+    def _compute_here(self, buffer: Buffer, changed: set[Buffer]) -> bool:
         """Tries to compute a buffer's mirror on the client, and reports whether it has.
 
         It does so if that is cheap and the client has the operands, as for the mean of a loss that was fetched.
@@ -224,7 +218,7 @@ class Executor:
         operands = _operands(entries) if entries else {buffer}
         is_cheap = len(entries) <= _MAX_CALLS_HERE and all(entry.seed is None for entry in entries)
         is_cheap = is_cheap and all(_elements(x) <= _SMALL for x in operands | created)
-        is_before_quote = self._outbox.is_dry_run and is_within_step
+        is_before_quote = self._outbox.is_dry_run and self.step.has_begun
         if entries and not is_cheap and not is_before_quote:
             return False
         initial = {}
@@ -285,18 +279,13 @@ class Executor:
         return True
 
     def _fetch(
-        self,
-        missing: Sequence[Buffer],
-        ahead: Sequence[Buffer],
-        changed: set[Buffer],
-        is_within_step: bool,
-        is_provisional: bool,
+        self, missing: Sequence[Buffer], ahead: Sequence[Buffer], changed: set[Buffer], is_provisional: bool
     ) -> None:
         """Downloads buffers that the queue does not change, and with them the scalars that the script may read next."""
         scalars = (x for x in reversed(self._stored.values()) if _elements(x) == 1 and x.owner() is not None)
         extra = [x for x in (*ahead, *scalars) if x.mirror is None and x not in changed and x.upload is None]
         self._outbox.request.is_provisional = is_provisional
-        for buffer, elements in self._download([*missing, *extra[:_MAX_PREFETCHED]], not is_within_step).items():
+        for buffer, elements in self._download([*missing, *extra[:_MAX_PREFETCHED]], not self.step.has_begun).items():
             if buffer not in changed:
                 buffer.mirror = elements
         if any(buffer.mirror is None and self.is_stored(buffer) for buffer in missing):
@@ -327,10 +316,10 @@ class Executor:
 
     def _send_step(self, frees: bool = True) -> None:
         """Sends a finished step as a request of its own, which is the same whatever the script has queued after it."""
-        count, self._end_of_step = self._end_of_step, 0
-        if count:
-            self._run_first(count, frees)
-            self._outbox.send(self._checksum._replace(data=self._data_of_step), ends_first_step=True)
+        boundary = self.step.take_boundary()
+        if boundary is not None:
+            self._run_first(boundary.entries, frees)
+            self._outbox.send(self._checksum._replace(data=boundary.data), ends_first_step=True)
 
     def _run_rest(self) -> None:
         if self.entries:

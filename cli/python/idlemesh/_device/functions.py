@@ -137,7 +137,7 @@ class Functions(TorchFunctionMode):
         run there.
         """
         dispatcher = self._dispatcher
-        is_for_device = kwargs.get("device") is CPU and (dispatcher.model_depth or dispatcher.is_within_step)
+        is_for_device = kwargs.get("device") is CPU and dispatcher.step.is_under_way
         if is_for_device and kwargs.keys() <= {"device", "dtype"}:
             like = func(*args, **{**kwargs, "device": "meta"})
             value = args[1] if func is torch.full else _FILL_VALUES[func]
@@ -153,8 +153,7 @@ class Functions(TorchFunctionMode):
         custom autograd function is treated so, because a model's attention masks are more useful on the client.
         """
         dispatcher = self._dispatcher
-        is_in_step = dispatcher.model_depth or dispatcher.is_within_step
-        if is_in_step and _is_in_custom_function() and not kwargs and _is_outer_comparison(args):
+        if dispatcher.step.is_under_way and _is_in_custom_function() and not kwargs and _is_outer_comparison(args):
             # The runner computes with integers on its CPU, so floats are passed.
             return func(*(dispatcher.copy_of(x.float()) for x in args))
         return func(*args, **kwargs)
@@ -167,7 +166,7 @@ class Functions(TorchFunctionMode):
     def _backward(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         is_outermost = torch._C._current_graph_task_id() == -1
         self._within_mode(func, args, kwargs)
-        if is_outermost and self._dispatcher.is_within_step:
+        if is_outermost and self._dispatcher.step.has_begun:
             self._dispatcher.end_backward()
 
     def _write(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:

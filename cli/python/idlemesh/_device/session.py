@@ -124,7 +124,7 @@ class Session:
             self._moved(model, keeps_aliases=True)
         if not self._may_move() or not all(isinstance(x, DeviceTensor) for x in model.parameters()):
             return None
-        if not self._dispatcher.model_depth:
+        if not self._dispatcher.step.model_depth:
             self._dispatcher.begin_model_call()
         return Repeater(self._dispatcher, self._executor)
 
@@ -159,7 +159,7 @@ class Session:
     def _call_module(self, call: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
         """Calls a module. An outermost call may first move it to the device, and counts as a model call there."""
         dispatcher = self._dispatcher
-        if dispatcher.model_depth:
+        if dispatcher.step.model_depth:
             return call(module, *args, **kwargs)
         if id(module) not in self._placement.modules:
             self._moved(module, keeps_aliases=True)
@@ -167,11 +167,11 @@ class Session:
             return call(module, *args, **kwargs)
         dispatcher.begin_model_call()
         self.statistics.evaluation_calls += not torch.is_grad_enabled()
-        dispatcher.model_depth += 1
+        dispatcher.step.model_depth += 1
         try:
             return call(module, *args, **kwargs)
         finally:
-            dispatcher.model_depth -= 1
+            dispatcher.step.model_depth -= 1
 
     def _move_module(self, to: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
         device = args[0] if args else kwargs.get("device")
