@@ -3,9 +3,11 @@ package client
 import (
 	"context"
 	"strings"
+	"time"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/sniff"
 	"idlemesh/mesh/wire"
 )
@@ -21,8 +23,27 @@ func (c *Client) chooseExactness(ctx context.Context, r *Request) {
 	}
 	exact := *r
 	exact.Needs.Features |= record.ExactFeatures
-	if isForced || c.matches(ctx, exact) {
+	matches := c.matches(ctx, exact)
+	if isForced && !matches {
+		c.awaitSelfTest(ctx, r.Progress)
+	}
+	if isForced || matches {
 		*r = exact
+	}
+}
+
+// awaitSelfTest has the gateway's own GPUs tested, if the client is their owner. In single-node mode, they are tested
+// only for a job that needs it. Any error ends the wait, and the submission then says why no device matches.
+func (c *Client) awaitSelfTest(ctx context.Context, progress func(what string, done, total int64)) {
+	const pollInterval = 50 * time.Millisecond
+	for {
+		rep, err := wire.Call(ctx, c.endpoint, c.Gateway(), wire.SelfTest, wire.StatusRequest{})
+		if err != nil || !rep.IsPending || !delay.Sleep(ctx, pollInterval) {
+			return
+		}
+		if progress != nil {
+			progress("self-test", 0, 0)
+		}
 	}
 }
 

@@ -87,7 +87,8 @@ type Request struct {
 	// the job later, what was uploaded is deleted.
 	Preflight bool
 	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.
-	// The phase "fetch" lies between them if the gateway fetches inputs from the hub.
+	// The phase "fetch" lies between them if the gateway fetches inputs from the hub. The phase "self-test" has no
+	// counts, and comes first if the job must wait for a test of the user's own GPU.
 	Progress func(what string, done, total int64)
 	// NoHub uploads the inputs that have a HubSource too, and tells the gateway nothing of their origin.
 	NoHub bool

@@ -40,6 +40,7 @@ type health struct {
 	failedAt record.Millis
 
 	selfTested, exact bool // whether the self-test has run, and has passed, since the last failure
+	isTestRequested   bool // The owner has asked for the self-test.
 	compiler          compilerTest
 }
 

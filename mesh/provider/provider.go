@@ -122,6 +122,7 @@ type Provider struct {
 	ownership  *tenants.Ownership
 	aliases    *tenants.Aliases
 	outgrown   *lru.Cache[record.Ref, uint64] // bytes that a job held when it was preempted for memory
+	awaited    chan struct{}                  // receives when the owner waits for the next advert
 	devices    deviceList                     // The list is fixed, and mu guards the devices' state.
 
 	commandMu sync.Mutex // keeps Config.PauseFile in the order of the owner's commands; taken before mu
@@ -171,7 +172,8 @@ func New(c Config) (*Provider, error) {
 	}
 	p := &Provider{
 		cfg: c, env: e, journal: j, devices: devices, policy: c.Policy, uplinks: uplink.New(e.ID, c.Open),
-		leases: lease.NewTable(notes), ownership: tenants.NewOwnership(e), aliases: tenants.NewAliases(e),
+		awaited: make(chan struct{}, 1),
+		leases:  lease.NewTable(notes), ownership: tenants.NewOwnership(e), aliases: tenants.NewAliases(e),
 		slots: slots{reserved: map[record.Ref]slotReservation{}, active: map[*allotment]bool{},
 			leased: map[*lease.Lease]*leaseSlot{}, recomputing: map[*allotment]context.CancelFunc{}},
 	}
@@ -246,6 +248,7 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.RunningTasks, p.activity)
 	wire.Handle(m, wire.Resources, p.resources)
 	wire.Handle(m, wire.Fits, p.fits)
+	wire.Handle(m, wire.SelfTest, p.requestSelfTest)
 }
 
 // Run advertises until ctx is cancelled, then ends all leases and waits for them.
@@ -291,6 +294,8 @@ func (p *Provider) Run(ctx context.Context) error {
 			return nil
 		case <-next:
 		case <-membersChanged:
+			advertsDue = time.Time{}
+		case <-p.awaited:
 			advertsDue = time.Time{}
 		case <-p.advertiser.Early():
 			advertsDue = time.Time{}

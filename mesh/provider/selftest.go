@@ -38,12 +38,15 @@ func SelfTest(
 }
 
 // selfTestIfDue tests whether a device that is for sale is exact, once after the start and once after each failure. The
-// device is sold meanwhile, and also if it fails the test. A provider that does not benchmark does not test either.
+// device is sold meanwhile, and also if it fails the test.
+//
+// A provider that does not benchmark may live for only one command. It tests a device only at its owner's request, and
+// leaves each fast kernel to the trial that precedes its first use.
 func (p *Provider) selfTestIfDue(ctx context.Context, d *device) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p.mu.Lock()
-	faults, due := d.health.faults, !d.health.selfTested && p.cfg.Gauge > 0 && p.openLocked(d, p.now())
+	faults, due := d.health.faults, p.awaitsSelfTestLocked(d)
 	if due {
 		d.interrupt = cancel
 	}
@@ -51,7 +54,7 @@ func (p *Provider) selfTestIfDue(ctx context.Context, d *device) {
 	if !due {
 		return
 	}
-	r, _, err := SelfTest(ctx, d.workers, true, 0, nil)
+	r, _, err := SelfTest(ctx, d.workers, p.cfg.Gauge > 0, 0, nil)
 	if err != nil {
 		r.Inexact = err.Error()
 	}
@@ -64,6 +67,32 @@ func (p *Provider) selfTestIfDue(ctx context.Context, d *device) {
 	if valid && r.Inexact != "" {
 		d.log.Warn("the device is not advertised as exact", "why", r.Inexact)
 	}
+}
+
+func (p *Provider) awaitsSelfTestLocked(d *device) bool {
+	isWanted := p.cfg.Gauge > 0 || d.health.isTestRequested
+	return isWanted && !d.health.selfTested && p.openLocked(d, p.now())
+}
+
+// requestSelfTest handles the SelfTest RPC. A CPU needs no test, because its kernels define what is exact.
+func (p *Provider) requestSelfTest(context.Context, wire.Caller, wire.StatusRequest) (rep wire.SelfTestReply, _ error) {
+	p.mu.Lock()
+	for _, d := range p.devices {
+		if d.opened() && !isCPU(d.info) && !d.health.isTestRequested {
+			d.health.isTestRequested = true
+			d.poke()
+		}
+		rep.IsPending = rep.IsPending || d.health.isTestRequested && p.awaitsSelfTestLocked(d)
+	}
+	p.mu.Unlock()
+	if !rep.IsPending && p.advertiser.IsBehind() {
+		rep.IsPending = true
+		select {
+		case p.awaited <- struct{}{}:
+		default:
+		}
+	}
+	return rep, nil
 }
 
 // turnOffWrongKernels keeps every later worker from running the fast kernels that a self-test has found wrong.

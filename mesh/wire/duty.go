@@ -9,6 +9,12 @@ type DutiesReply struct {
 	MayOwe uint32 `cbor:"2,keyasint,omitempty"`
 }
 
+// A SelfTestReply says whether a provider's self-tests have ended.
+type SelfTestReply struct {
+	// IsPending is set until every GPU that is for sale has been tested, and a gateway knows the result.
+	IsPending bool `cbor:"1,keyasint,omitempty"`
+}
+
 // A Duty is work that a node does for the mesh without a lease.
 type Duty struct {
 	// Kind is one of the constants below. Later releases may add others.

@@ -214,6 +214,10 @@ var RunningTasks = RPC[StatusRequest, ActivityReply]{"running-tasks", Operator}
 // Duties is the RPC with which the owner sees what a node is doing apart from its running tasks.
 var Duties = RPC[StatusRequest, DutiesReply]{"duties", Operator}
 
+// SelfTest is the provider RPC with which the owner has the node test each GPU that has not been tested yet. It returns
+// at once, and the owner repeats it until the test has ended.
+var SelfTest = RPC[StatusRequest, SelfTestReply]{"self-test", Operator}
+
 // WhyWaiting is the gateway RPC that says why a job's tasks have no provider now. It streams one reply.
 var WhyWaiting = RPC[JobQuery, WaitReply]{"why-waiting", Owner | Gateway}
 

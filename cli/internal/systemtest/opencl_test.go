@@ -35,6 +35,14 @@ func TestOpenCLNode(t *testing.T) {
 	})
 }
 
+// TestOwnGPUIsTestedForTheFirstExactJob covers single-node mode, in which the node takes no self-test at its start.
+func TestOwnGPUIsTestedForTheFirstExactJob(t *testing.T) {
+	t.Parallel()
+	m := newPoCLMesh(t)
+	m.compareOpenCL(m.smallTraining("--exact")...)
+	equal(m, "relaxed", m.latestJob(provider).Tasks[0].Receipt.Relaxed, false)
+}
+
 func (m mesh) trainOnOpenCL() {
 	m.compareOpenCL(m.smallTraining("--transcript")...)
 	m.Run(provider, "job", "replay")

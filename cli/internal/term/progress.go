@@ -83,8 +83,12 @@ func (s *Screen) add(name string) *bar {
 	return b
 }
 
-// Moved updates the bar of a transfer, showing its rate and remaining time.
+// Moved updates the bar of a transfer, showing its rate and remaining time. A phase without counts shows its name.
 func (s *Screen) Moved(name string, done, total int64) {
+	if done == 0 && total == 0 {
+		s.At(name, 0, 0, "")
+		return
+	}
 	text := fmt.Sprintf("%s of %s", humanize.Size(uint64(done)), humanize.Size(uint64(total)))
 	if b := s.bars[name]; b != nil {
 		text += b.rate.text(time.Now(), done, total)

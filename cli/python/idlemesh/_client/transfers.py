@@ -8,7 +8,9 @@ from .._base.progress import progress_bar
 from .._format.contract import CODE_HUB_FAILED, CODE_PROGRESS
 from .messages import split
 
-_DESCRIPTIONS = {"read": "hashing", "fetch": "the gateway fetches weights", "upload": "uploading"}
+_DESCRIPTIONS = {
+    "self-test": "testing the GPU", "read": "hashing", "fetch": "the gateway fetches weights", "upload": "uploading",
+}
 
 
 def show_progress(stderr: Iterable[bytes]) -> str:

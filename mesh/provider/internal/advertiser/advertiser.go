@@ -44,6 +44,7 @@ type Advertiser struct {
 	uplinks *uplink.Set
 	early   chan struct{}
 	links   []*gatewayLink
+	sent    atomic.Uint64 // the record.Features of the last advert that has been answered or has failed
 }
 
 // New returns an advertiser without links.
@@ -85,6 +86,9 @@ func (a *Advertiser) Soon() {
 func (a *Advertiser) HasUnansweredLink() bool {
 	return slices.ContainsFunc(a.links, (*gatewayLink).needsAdvert)
 }
+
+// IsBehind reports whether the provider's features have changed since the last advert. It is safe for concurrent use.
+func (a *Advertiser) IsBehind() bool { return record.Features(a.sent.Load()) != a.source.Features() }
 
 // Renew has every link send an advert. It returns the time until the next renewal, which is the shortest that
 // any of the gateways asks for.
@@ -187,6 +191,8 @@ func (a *Advertiser) Stop(ctx context.Context) {
 
 // sendAdverts sends the devices' adverts to one gateway.
 func (a *Advertiser) sendAdverts(ctx context.Context, g *gatewayLink, all []record.Advert) (wire.AdvertReply, error) {
+	features := a.source.Features()
+	defer a.sent.Store(uint64(features))
 	if err := a.env.TimeFault(); err != nil { // A gateway would tolerate a clock that is too wrong to trade.
 		return wire.AdvertReply{}, err
 	}
@@ -200,7 +206,7 @@ func (a *Advertiser) sendAdverts(ctx context.Context, g *gatewayLink, all []reco
 	ctx, cancel := context.WithTimeoutCause(ctx, env.GatewayTimeout, errors.New("the gateway is not responding"))
 	defer cancel()
 	q := wire.FeatureAdvert{
-		Advert: signed[0], Features: a.source.Features() | record.FeatureChallenges, Supports: record.LatestLevel,
+		Advert: signed[0], Features: features | record.FeatureChallenges, Supports: record.LatestLevel,
 		Uplinks: a.uplinks.List(),
 	}
 	rpc := wire.AdvertiseFeatures
