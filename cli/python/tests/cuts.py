@@ -9,6 +9,7 @@ Anything else is wrong.
 
 import argparse
 import collections
+import functools
 import gc
 import json
 import math
@@ -294,12 +295,30 @@ def _is_identical(got, want):
     return is_alike and torch.equal(got.reshape(-1).view(torch.uint8), want.reshape(-1).view(torch.uint8))
 
 
-def _follows_eager(program, got, want):
+def _eager_results(program, in_float32):
+    script = Script(program, in_float32)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        return _results(script, script.run_eagerly())
+
+
+def _tolerance(program, eager):
+    """Returns the relative error that a value may have beside eager PyTorch in float32.
+
+    Weights in bfloat16 lose a part of each update, so the bound grows with PyTorch's own largest error in that type.
+    """
+    if program.dtype != "bfloat16":
+        return 5e-4 if program.dtype == "float32" else 1e-2
+    rounded = _eager_results(program, in_float32=False)
+    pairs = [(rounded[name], x.double()) for name, x in eager.items() if isinstance(x, torch.Tensor) and x.any()]
+    return 1e-2 + 2 * max(float((got - want).norm() / want.norm()) for got, want in pairs)
+
+
+def _follows_eager(program, tolerance, got, want):
     if not isinstance(got, torch.Tensor) or not isinstance(want, torch.Tensor):
         return math.isclose(got, want) if type(got) is type(want) is float else _is_identical(got, want)
     if "dropout" in program.traits:  # The mesh draws other numbers.
         return got.shape == want.shape
-    tolerance = 5e-4 if program.dtype == "float32" else 1e-2
     return got.shape == want.shape and (got.double() - want).norm() <= tolerance * want.double().norm() + 2e-6
 
 
@@ -317,12 +336,10 @@ def _describe(value):
 
 
 def _check(program, cuts):
-    script = Script(program, in_float32=True)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        eager = _results(script, script.run_eagerly())
+    eager = _eager_results(program, in_float32=True)
+    follows = functools.partial(_follows_eager, program, _tolerance(program, eager))
     uncut, due = run_on_mesh(program, [])
-    _compare("the uncut run differs from eager PyTorch", uncut, eager, lambda *pair: _follows_eager(program, *pair))
+    _compare("the uncut run differs from eager PyTorch", uncut, eager, follows)
     if not cuts:
         return
     cut, paid = run_on_mesh(program, cuts)

@@ -172,6 +172,9 @@ def draw(seed):
         shuffle=rng.choice([None, None, None, "seeded", "global", "own" if is_loop else "global"]),
         traits=frozenset(trait for trait, probability in traits.items() if rng.random() < probability),
     )
+    if program.dtype == "float16" and program.optimizer not in FUSED_OPTIMIZERS:
+        # The squares of these optimizers' gradients underflow in float16, and PyTorch diverges too.
+        program = dataclasses.replace(program, dtype="bfloat16")
     frequencies = dict(TARGETS_OF_CHANGES)
     if scheduler or not is_loop:
         del frequencies["optimizer"]

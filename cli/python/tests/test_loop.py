@@ -60,14 +60,12 @@ def test_twenty_steps_follow_pytorch(case):
 
 
 @pytest.mark.campaign("pytorch")
-def test_muon_follows_pytorch_in_float32(monkeypatch):
-    """Muon orthogonalises in bfloat16, and the mesh computes that in float32."""
+def test_muon_follows_pytorch():
+    """Muon orthogonalises in bfloat16, so another order of summation can change an update by that type's last bit."""
     step, state, batch = made(steps.muon)
     batches = [batch() for _ in range(20)]
     run = idlemesh.loop(step, batches, state=state)
     run.wait()
-    monkeypatch.setattr(torch.Tensor, "bfloat16", torch.Tensor.clone)
-    monkeypatch.setattr(torch, "bfloat16", torch.float32)
     local_step, local_state, _ = made(steps.muon)
     torch.testing.assert_close(run.metrics, run_locally(local_step, batches), rtol=1e-4, atol=1e-5)
     torch.testing.assert_close(contents(state), contents(local_state), rtol=1e-3, atol=1e-4)

@@ -41,6 +41,8 @@ class Call(NamedTuple):
     """The number of each new tensor in the flattened result."""
     repeats: int | None = None
     """The index of an earlier call whose random numbers this one draws again."""
+    is_backward: bool = False
+    """Whether the call belongs to a backward pass."""
 
 
 class Backward(NamedTuple):

@@ -29,11 +29,11 @@ from .._capture.recording import Recording, schema_of
 from .._capture.snapshot import GENERATORS, RandomState, Snapshot
 from .._capture.state import State
 from .._lower.passes import trace
-from .._ops.aten import aten
+from .._ops.aten import HALVES, aten
 from .._ops.cross_entropy import LINEAR_CROSS_ENTROPY, linear_loss_and_gradients
 from .keys import verdict_key
 from .replay import NO_SLOTS, graph_inputs, lower
-from .shrinking import HALVES, call_in_float32, matmul_flop, plain_descent, shrunk
+from .shrinking import call_in_float32, matmul_flop, plain_descent, shrunk
 
 _OPT_OUT = "compare=False (or --no-compare for a script)"
 _SECONDS = 10  # The function may take this many seconds in eager PyTorch.

@@ -36,9 +36,9 @@ def _key(recording: Recording, ignored_scalars: Collection[int], *others: Any) -
     return cache.key(repr((tools, torch.get_default_dtype(), calls, scalars, ends, others)))
 
 
-def graph_key(recording: Recording, slots: Slots, stacks_results: bool) -> str | None:
+def graph_key(recording: Recording, slots: Slots, stacks_results: bool, rounds: bool = True) -> str | None:
     """Returns the cache key of a lowered graph. It covers no weight, and no number that is an input of the graph."""
-    return _key(recording, dict(slots.scalars), "graph", slots, stacks_results)
+    return _key(recording, dict(slots.scalars), "graph", slots, stacks_results, rounds)
 
 
 def verdict_key(

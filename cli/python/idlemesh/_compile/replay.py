@@ -32,20 +32,21 @@ def graph_inputs(recording: Recording, slots: Slots) -> list[Input]:
     return [x for x in recording.inputs if x.source != "scalar" and (x.source != "constant" or x.key not in varying)]
 
 
-def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
+def lower(recording: Recording, slots: Slots, stacks_results: bool, rounds: bool = True) -> torch.fx.GraphModule:
     """Returns a recording as a graph that changes no input, from the cache if possible.
 
     The graph returns the recording's results, followed by the new values of the variables. With stacks_results, the
     metrics among the results become one float32 vector. An empty vector follows that, and then the results whose names
-    start with WHOLE, which must be the last in the recording.
+    start with WHOLE, which must be the last in the recording. Without rounds, 16-bit tensors keep the precision of
+    float32, which suits a graph whose tensors no code of the user reads.
     """
     warn_of_float64(recording)
-    key = graph_key(recording, slots, stacks_results)
+    key = graph_key(recording, slots, stacks_results, rounds)
     if key is None:
-        return _lower_anew(recording, slots, stacks_results)
+        return _lower_anew(recording, slots, stacks_results, rounds)
     data = cache.get(key)
     if data is None:
-        graph = _lower_anew(recording, slots, stacks_results)
+        graph = _lower_anew(recording, slots, stacks_results, rounds)
         try:
             data = serialization.dumps(graph)
         except TypeError:
@@ -54,12 +55,13 @@ def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.
     return serialization.loads(data)  # A new graph is read back too, so that the cache cannot change a job's bytes.
 
 
-def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
+def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool, rounds: bool) -> torch.fx.GraphModule:
     """Returns a recording as a graph without using the cache. The function lower describes the graph's results."""
     inputs = graph_inputs(recording, slots)
 
     def function(*tensors: torch.Tensor) -> list[Any]:
         values = _Replay(recording, slots, tensors[-1]).run(inputs, tensors[:-1])
+        begin_call(None)
         results = [values[number] for number in recording.results.values()]
         if stacks_results:
             count = sum(not name.startswith(WHOLE) for name in recording.results)
@@ -69,7 +71,8 @@ def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool) -> tor
         return [*results, *(values[number] for number in recording.assigned.values())]
 
     with torch.no_grad():
-        return trace(function, [*(Placeholder(x.layout, None) for x in inputs), torch.empty(slots.size)])
+        examples = [*(Placeholder(x.layout, None) for x in inputs), torch.empty(slots.size)]
+        return trace(function, examples, recording.calls if rounds else None)
 
 
 class _Replay:

@@ -14,9 +14,7 @@ from .._capture.function import Batch
 from .._capture.objects import parameters_of
 from .._capture.recording import Recording, arguments
 from .._capture.signatures import without_shape_errors
-from .._ops.aten import aten
-
-HALVES = (torch.bfloat16, torch.float16)
+from .._ops.aten import HALVES, aten
 
 _ROWS = 2  # Batch norm needs more than one.
 _LENGTH = 32

@@ -10,6 +10,7 @@ from typing import Any
 from torch.fx import Graph, Node
 
 from .._capture.fused_optimizers import ADAMW_STEP, SGD_STEP
+from .._lower.rounding import ROUND, ROUNDS_IN_PLACE
 from .._ops.aten import aten, define
 
 _DETACH, _REQUIRE_FINITE = define("Detach"), define("RequireFinite")
@@ -93,8 +94,10 @@ def _move_updates_last(graph: Graph, results: Sequence[Node]) -> tuple[list[Node
 
 
 def _update_of(node: Node) -> Node | None:
-    """Returns the update of which a node selects a result."""
+    """Returns the update of which a node selects a result, or rounds one."""
     source = node.args[0] if node.args else None
+    if node.target is ROUND and isinstance(source, Node):
+        return _update_of(source)
     return source if isinstance(source, Node) and source.target in (SGD_STEP, ADAMW_STEP) else None
 
 
@@ -112,6 +115,8 @@ def _choose_in_place(updates: Sequence[Node]) -> list[Node]:
             chosen.append(update)
             for i in (_PARAMETER, _STATE):
                 update.update_arg(i, update.args[i] and _original(update.args[i]))
+            for rounding in [user for item in update.users for user in item.users if user.target is ROUND]:
+                rounding.update_arg(ROUNDS_IN_PLACE, True)
     return chosen
 
 

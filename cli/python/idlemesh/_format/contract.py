@@ -85,6 +85,7 @@ SCHEMAS = {
     "RMSNorm": "(Tensor input, Tensor? weight, float eps) -> Tensor",
     "RMSNormBackward": "(Tensor gradient, Tensor input, Tensor? weight, float eps) -> Tensor",
     "Norms": "(Tensor[] tensors) -> Tensor",
+    "Round": "(Tensor self, str format, bool in_place) -> Tensor",
     "SGDStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor? state, bool in_place) -> (Tensor, Tensor)",
     "AdamWStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)",
     "WriteSlice": "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor",

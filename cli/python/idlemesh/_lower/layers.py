@@ -17,6 +17,7 @@ from .._ops.attention import ATTENTION, ATTENTION_BACKWARD
 from .functional import Builder
 from .norms import rewrite_norms
 from .patterns import Rewriter, has_shape, is_copy, match, operator_of, original, prune, replace, spec_of
+from .rounding import UNROUNDED
 
 _SWIGLU, _SWIGLU_BACKWARD = define("SwiGLU"), define("SwiGLUBackward")
 _ROTARY = define("Rotary")
@@ -56,8 +57,13 @@ def rewrite_layers(builder: Builder) -> None:
     rewriter.apply(rules)
 
 
-def _is_factor(argument: Any) -> bool:
-    return type(argument) in (int, float) and argument != 0
+def _is_scaling(node: Any) -> bool:
+    """Reports whether a node multiplies by a number that a matmul can apply instead.
+
+    That must give the bits of a job in which the number is an input, so a product that gets rounded does not count.
+    """
+    is_product = operator_of(node) == "mul" and UNROUNDED not in node.meta
+    return is_product and type(node.args[1]) in (int, float) and node.args[1] != 0
 
 
 def _is_reshape(node: Any) -> bool:
@@ -232,7 +238,7 @@ class _Rewriter(Rewriter):
         while _is_reshape(scaled) or operator_of(scaled) == "t":
             views.append(scaled)
             scaled = scaled.args[0]
-        if operator_of(scaled) != "mul" or not _is_factor(scaled.args[1]) or not _feeds_only_products(scaled):
+        if not _is_scaling(scaled) or not _feeds_only_products(scaled):
             return
         left = self._cast(scaled.args[0], spec_of(scaled).dtype)
         for view in reversed(views):
@@ -275,7 +281,7 @@ def _scaled_product(node: Any) -> list[tuple[Node, float]]:
         if operator_of(node) == "mm":
             return [(node, factor)]
         # The product of two factors would round differently than a job in which one of them is an input.
-        if operator_of(node) == "mul" and _is_factor(node.args[1]) and 1 in (factor, node.args[1]):
+        if _is_scaling(node) and 1 in (factor, node.args[1]):
             factor *= node.args[1]
         elif not _is_reshape(node):
             break

@@ -1,6 +1,7 @@
 """Traces a function of tensors into a graph of the ATen operators that the runner has."""
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 import torch
@@ -9,10 +10,12 @@ from torch.fx._lazy_graph_module import _LazyGraphModule
 from torch.utils._python_dispatch import _get_current_dispatch_mode
 
 from .._base.errors import Unsupported
+from .._capture.recording import Call
 from .._ops.aten import live_nodes
 from .layers import rewrite_layers
 from .lowering import REFUSAL, Lowering
 from .rewrites import rewrite
+from .rounding import rounding
 
 
 def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: int | None) -> Lowering:
@@ -28,18 +31,22 @@ def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: i
     return lowering
 
 
-def begin_call(index: int) -> None:
-    """Marks the nodes that the traced function makes from now on with the index of a recorded call."""
+def begin_call(index: int | None) -> None:
+    """Marks the nodes that the traced function makes from now on with the index of a recorded call, if any."""
     lowering = _get_current_dispatch_mode()
     assert isinstance(lowering, Lowering)
     lowering.builder.call = index
 
 
-def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.GraphModule:
+def trace(
+    function: Callable[..., Any], tensors: Sequence[Any], calls: Sequence[Call] | None = None
+) -> torch.fx.GraphModule:
     """Returns a graph without side effects, whose results are those of the function.
 
     The function returns a list of tensors or None. Nothing is computed, and the given tensors stay as they are. If a
     result depends on a call that the mesh cannot run, the function runs again, and that call raises Unsupported.
+
+    calls are the recorded calls that begin_call refers to. Without them, 16-bit results keep the precision of float32.
     """
     lowering = _lower(function, tensors, None)
     graph = lowering.builder.graph
@@ -52,5 +59,6 @@ def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.Grap
     for node in reversed(graph.nodes):
         if node not in live and not node.users and node.op != "placeholder":
             graph.erase_node(node)
-    rewrite_layers(lowering.builder)
+    with nullcontext() if calls is None else rounding(lowering.builder, calls):
+        rewrite_layers(lowering.builder)
     return _LazyGraphModule(lowering.constants, graph)

@@ -12,6 +12,7 @@ from torch.fx import Node
 
 from .._ops.aten import Spec, aten, name_of
 from .functional import Builder
+from .rounding import UNROUNDED
 
 Bindings = dict[str, Any]
 
@@ -35,7 +36,7 @@ def operator_of(node: Any) -> str:
 
 
 def is_copy(node: Any) -> bool:
-    """Reports whether a node has the value of its first argument. The runner computes all floats as float32."""
+    """Reports whether a node has the value of its first argument. A cast has, because Round follows it."""
     if operator_of(node) not in _COPIES:
         return False
     own, source = spec_of(node), spec_of(node.args[0])
@@ -88,6 +89,8 @@ def _all_match(patterns: Any, arguments: Any, found: Bindings) -> Iterator[Bindi
 def replace(old: Node, new: Node) -> None:
     """Gives the readers of a node another, and erases all that only the old one has needed."""
     old.replace_all_uses_with(new)
+    if UNROUNDED in old.meta:
+        new.meta[UNROUNDED] = old.meta[UNROUNDED]
     prune(old)
 
 

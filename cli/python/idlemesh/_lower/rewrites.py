@@ -13,7 +13,8 @@ from torch.fx import Node
 from .._ops.aten import Spec, aten, inputs_of, live_nodes, name_of
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD, GENERATOR_STATE
 from .._ops.cross_entropy import CROSS_ENTROPY, LINEAR_CROSS_ENTROPY
-from .functional import Builder
+from .functional import CALL, Builder
+from .rounding import is_narrowing
 from .static_values import static_value
 
 _MASK, _NOISE, _CAUSAL = -5, -4, -3  # These are the positions of attention's arguments, from the end.
@@ -174,6 +175,7 @@ class _Rewriter:
         gradients = [Spec(torch.Size(shape), dtype) for shape in (_spec(x).shape, (classes, width), (classes,))]
         specs = [loss.meta["val"][0], *gradients]
         add = self._builder.add
+        self._builder.call = loss.meta[CALL]
         with self._graph.inserting_before(loss):
             weight = add(specs[2], aten.t.default, transposed)
             fused = add(specs, LINEAR_CROSS_ENTROPY, x, weight, bias[0] if bias else None, *loss.args[1:])
@@ -181,16 +183,18 @@ class _Rewriter:
         if 0 in results:
             results[0].replace_all_uses_with(items[0])
         for use, i, is_transposed in uses:
+            self._builder.call = use.meta[CALL]
             with self._graph.inserting_before(use):
                 gradient = add(specs[i], aten.mul.Tensor, items[i], scaled[0].args[1])
                 if is_transposed:
                     gradient = add(_spec(use), aten.t.default, gradient)
                 use.replace_all_uses_with(add(_spec(use), aten.view.default, gradient, list(_spec(use).shape)))
+        self._builder.call = None
 
     def _head_of(self, loss: Any) -> Any:
         """Returns the matmul whose result only a loss reads, or None."""
         node = loss.args[0]
-        while len(self._readers(node)) == 1 and node.target in _KEEPING_ORDER:
+        while len(self._readers(node)) == 1 and node.target in _KEEPING_ORDER and not is_narrowing(node):
             node = node.args[0]
         if node.target not in (aten.mm.default, aten.addmm.default) or node.kwargs or len(self._readers(node)) != 1:
             return None

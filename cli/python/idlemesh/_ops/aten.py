@@ -15,6 +15,8 @@ from .._format.contract import SCHEMAS
 
 aten = torch.ops.aten
 
+HALVES = (torch.float16, torch.bfloat16)
+
 DATA_DEPENDENT = (
     "Python code or a shape depends on a tensor's value, which is not known when the model is traced; "
     "return it as a result, or use tensor operations such as torch.where instead of"

@@ -114,6 +114,9 @@ func Operators() []Operator {
 		{"RMSNormBackward", "(Tensor gradient, Tensor input, Tensor? weight, float eps) -> Tensor"},
 		// Norms returns a vector with the L2 norm of each tensor.
 		{"Norms", "(Tensor[] tensors) -> Tensor"},
+		// Round gives the elements the values of a format: bfloat16, float16, or float16_wide, which has the precision of
+		// float16 and the range of float32. With in_place, it overwrites a variable.
+		{"Round", "(Tensor self, str format, bool in_place) -> Tensor"},
 
 		{"SGDStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor? state, bool in_place) -> (Tensor, Tensor)"},
 		{"AdamWStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)"},

@@ -163,6 +163,13 @@ func (m *Machine) WriteSlice(dst, src *Value, axis int, start *Value) *Value {
 	return dst
 }
 
+// Overwrite replaces each element of a whole variable by an expression of that element.
+func (m *Machine) Overwrite(v *Value, e kernel.Expr) {
+	elements := m.target(v)
+	m.emit(kernel.Command{Op: kernel.Expression, Dst: elements, A: elements, M: 1, N: 1, K: 1, L: uint32(v.Len()),
+		Params: e.Encode()})
+}
+
 // A Patch sets parameters of a command from a tensor that differs from run to run, such as a learning rate.
 type Patch struct {
 	From *Value

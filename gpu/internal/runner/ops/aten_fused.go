@@ -12,7 +12,8 @@ import (
 // client substitutes them in the graphs that it traces. Package contract describes their arguments.
 
 func layerOperators() []operator {
-	return []operator{single("SwiGLU", swiGLU), {"SwiGLUBackward", swiGLUBackward}, single("Rotary", rotary)}
+	return []operator{single("SwiGLU", swiGLU), {"SwiGLUBackward", swiGLUBackward}, single("Rotary", rotary),
+		single("Round", roundToType)}
 }
 
 // alike returns arguments that must have one shape, as float32.

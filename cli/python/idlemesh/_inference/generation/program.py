@@ -80,7 +80,8 @@ class StepGraphs:
                 nodes += self._read(name, _variable(i - from_data), 0, x.layout)
 
         recording = replace(recording, results=_changed(recording, [x.number for x in batch[from_data:]]))
-        encoded = program.encode(lower(recording, NO_SLOTS, stacks_results=False), recording, NO_SLOTS, names)
+        graph = lower(recording, NO_SLOTS, stacks_results=False, rounds=False)
+        encoded = program.encode(graph, recording, NO_SLOTS, names)
         results = dict(zip(recording.results, encoded.results))
         done = results.pop(DONE_OUTPUT)
         sizes = [math.prod(recording.layouts[recording.results[index]].shape) for index in results]

@@ -98,7 +98,7 @@ class Component:
         """Returns the graph for some results of a trace. The first of each module is compared with eager PyTorch."""
         results = {name: number for i, (name, number) in enumerate(trace.recording.results.items()) if i in used}
         recording = replace(trace.recording, results=results)
-        graph = lower(recording, NO_SLOTS, stacks_results=False)
+        graph = lower(recording, NO_SLOTS, stacks_results=False, rounds=False)
         if self._compares and id(trace.module) not in self._compared:
             self._compared.add(id(trace.module))
             self._compare(trace, graph, recording)

@@ -141,7 +141,8 @@ class ScriptedProgram:
         if key not in self._graphs:
             self._declare(segment.registers)
             slots = segment.slots()
-            encoded = self._program.encode(lower(recording, slots, stacks_results=False), recording, slots)
+            graph = lower(recording, slots, stacks_results=False, rounds=False)
+            encoded = self._program.encode(graph, recording, slots)
             self._add(key, encoded, list(recording.assigned))
         return self._graphs[key]
 

@@ -1,12 +1,14 @@
 """Elementwise operators and reductions, where PyTorch's decomposition is missing, slow or imprecise."""
 
+import functools
 import math
 from collections.abc import Sequence
 from typing import Any
 
 import torch
 
-from ..._ops.aten import aten
+from ..._ops.aten import HALVES, aten
+from ..rounding import rounded
 from ._registry import decomposes, rewrites
 
 
@@ -52,6 +54,19 @@ def rsub(a: Any, b: Any, alpha: float = 1) -> Any:
     if not isinstance(b, torch.Tensor):
         b = torch.full((), b, dtype=torch.result_type(a, b))
     return torch.sub(b, a, alpha=alpha)
+
+
+def _compare(op: Any, a: Any, b: Any) -> Any:
+    """Rounds both operands to the 16-bit type in which PyTorch compares them, so that x.half() == 0.1 can hold."""
+    dtype = torch.result_type(a, b)
+    if dtype not in HALVES or all(getattr(x, "dtype", None) is dtype for x in (a, b)):
+        return NotImplemented
+    operands = (x if isinstance(x, torch.Tensor) else torch.full((), x, dtype=torch.float32) for x in (a, b))
+    return op(*(x if x.dtype is dtype else rounded(x, dtype) for x in operands))
+
+
+for _name in ("eq", "ne", "lt", "le", "gt", "ge"):
+    decomposes(_name)(functools.partial(_compare, getattr(torch, _name)))
 
 
 @decomposes("clamp_min")
