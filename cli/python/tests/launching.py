@@ -14,6 +14,7 @@ import warnings
 from pathlib import Path
 from typing import NamedTuple
 
+import second_device
 from idlemesh._frameworks import launch
 
 ABSOLUTE_TOLERANCE, RELATIVE_TOLERANCE = 2e-4, 1e-3
@@ -44,6 +45,10 @@ class Outcome(NamedTuple):
 
 def run_locally(directory, source, *arguments):
     return _run(directory, source, functools.partial(_run_script, arguments))
+
+
+def run_on_second_device(directory, source, *arguments):
+    return _run(directory, source, functools.partial(second_device.run, "train.py", arguments))
 
 
 def run_on_mesh(directory, source, *flags, arguments=()):

@@ -1,8 +1,10 @@
-"""Draws whole training scripts, runs each locally and under python -m idlemesh, and compares what they record.
+"""Draws whole training scripts, runs each eagerly and under python -m idlemesh, and compares what they record.
 
-A script has one of four loops and one of six models. Its callbacks and hooks read and change weights, gradients, the
-optimizer's state, rates and files at random points. No script draws random numbers on the device. The command starts a
-mesh of its own. Its exit code is 1 if a script is neither right nor refused, or if more than 3 % are refused.
+A script has one of four loops and one of six models, and names the GPU or the CPU. The eager run's GPU is that of
+second_device.py. The callbacks and hooks read and change weights, gradients, the optimizer's state, rates and files at
+random points. They also move tensors in both directions, keep and change aliases, round to 16 bits, set seeds and start
+processes. The command starts a mesh of its own. Its exit code is 1 if a script is neither right nor refused, or if more
+than 3 % are refused.
 """
 
 import argparse
@@ -16,9 +18,10 @@ import tempfile
 import textwrap
 from pathlib import Path
 
-from launching import differences, run_locally, run_on_mesh
+from launching import differences, run_on_mesh, run_on_second_device
 from processes import temporary_mesh
 from script_actions import CHANGES, HOOKS, READS, WRITES
+from script_borders import BORDER_READS, BORDER_WRITES, CHILDREN
 from script_loops import EVENTS, LOOPS
 from script_models import CLASSIFIER, MODELS
 
@@ -27,7 +30,8 @@ MAX_REFUSED = 0.03
 REFUSAL_CODE = 2
 
 _HEAD = """\
-import collections, copy, glob, json, os
+import collections, copy, glob, json, multiprocessing, os, subprocess, sys
+import accelerate
 import numpy as np
 import safetensors.torch
 import torch
@@ -36,7 +40,7 @@ from torch import nn
 from torch.utils.data import DataLoader
 
 torch.manual_seed($seed)
-device = "cuda" if torch.cuda.is_available() else "cpu"
+device = "cuda" if $uses_gpu and torch.cuda.is_available() else "cpu"
 result, kept, stops, memory, counts = [], [], [], {}, collections.Counter()
 
 def plain(x):
@@ -52,6 +56,10 @@ def record(name, value):
 def parameter(model, index):
     parameters = list(model.parameters())
     return parameters[index % len(parameters)]
+
+def constants(p):
+    # These numbers have the same bits in both runs, but follow from a parameter.
+    return torch.linspace(0.1, 7, 9).to(p.device) + 0 * p.detach().sum()
 """
 
 _TAIL = """
@@ -98,6 +106,7 @@ _CHOICES = {
     "pool": ("max_pool2d", "avg_pool2d"),
     "recurrent": ("LSTM", "LSTM", "GRU"),
     "attention": ("sdpa", "eager"),
+    "uses_gpu": (True, True, False),
     "move": ("model.to(device)", 'model.cuda() if device == "cuda" else model'),
     "read": ("item", "detach"),
     "no_grad": ("no_grad", "inference_mode"),
@@ -123,9 +132,13 @@ def draw(seed):
 
 def _callbacks(rng):
     source = "\ndef at(event, model, optimizer):\n    counts[event] += 1\n"
-    for i in range(rng.randint(2, 7)):
+    for i in range(rng.randint(3, 9)):
         event = rng.choice(EVENTS)
-        kinds = (READS, CHANGES) if event == "before_backward" else (READS, CHANGES, WRITES)
+        kinds = [READS, CHANGES, BORDER_READS]
+        if event != "before_backward":
+            kinds += [WRITES, BORDER_WRITES]
+        if event == "begin":  # A process is too slow to start in every step.
+            kinds.append(CHILDREN)
         period = 1 if event == "begin" else rng.randint(1, 3)
         source += f'    if event == "{event}" and counts[event] % {period} == {rng.randrange(period)}:\n'
         source += textwrap.indent(_action(rng, rng.choice(kinds), f"callback-{i}"), " " * 8)
@@ -133,7 +146,7 @@ def _callbacks(rng):
 
 
 def _hooks(rng):
-    return "\n" + "".join(_action(rng, HOOKS, f"hook-{i}") for i in range(rng.randint(0, 2)))
+    return "\n" + "".join(_action(rng, rng.choice([HOOKS, HOOKS, BORDER_READS, BORDER_WRITES]), f"hook-{i}") for i in range(rng.randint(0, 2)))
 
 
 def _action(rng, actions, name):
@@ -143,7 +156,7 @@ def _action(rng, actions, name):
 
 def judge(source, directory):
     """Returns one of VERDICTS, and its reason."""
-    want = run_locally(directory / "local", source)
+    want = run_on_second_device(directory / "local", source)
     if want.code:
         return "fails locally", want.stderr
     got = run_on_mesh(directory / "mesh", source, "--max-total=1", "--no-hub")

@@ -138,9 +138,5 @@ HOOKS = (
     "p.register_hook(lambda gradient: gradient.clamp(-0.05, 0.05))",
     'p.register_hook(lambda gradient: record("$name", gradient.sum().item()))',
     "p.register_post_accumulate_grad_hook(lambda q: kept.append(q.grad.norm()))",
-    # A loop of the script's own moves its model to "cuda" afterwards, which would leave these tensors behind.
-    """
-    if "$loop" != "own":
-        kept.append(model.state_dict())
-    """,
+    "kept.append(model.state_dict())",
 )

@@ -45,10 +45,10 @@ for epoch in range($epochs):
 """
 
 ACCELERATE = """
-import accelerate
-
 precision = "fp16" if $amp and device == "cuda" else "no"
-accelerator = accelerate.Accelerator(gradient_accumulation_steps=$accumulation, mixed_precision=precision)
+accelerator = accelerate.Accelerator(
+    gradient_accumulation_steps=$accumulation, mixed_precision=precision, cpu=device == "cpu"
+)
 optimizer = make_optimizer(model)
 prepared = accelerator.prepare(model, optimizer, loader, validation_loader, make_scheduler(optimizer))
 model, optimizer, loader, validation_loader, scheduler = prepared
@@ -119,6 +119,7 @@ arguments = transformers.TrainingArguments(
     learning_rate=0.01, adam_epsilon=1e-4, weight_decay=0.01, warmup_steps=1, lr_scheduler_type="$schedule_name",
     eval_strategy="epoch", save_strategy="epoch" if $saves else "no", load_best_model_at_end=$saves and $restores,
     bf16=$amp and device == "cuda", remove_unused_columns=False, report_to="none", disable_tqdm=True,
+    use_cpu=device == "cpu",
 )
 optimizer = make_optimizer(model) if $own_optimizer else None
 trainer = OwnTrainer(
