@@ -14,7 +14,6 @@ import warnings
 from pathlib import Path
 from typing import NamedTuple
 
-import second_device
 from idlemesh._frameworks import launch
 
 ABSOLUTE_TOLERANCE, RELATIVE_TOLERANCE = 2e-4, 1e-3
@@ -48,7 +47,7 @@ def run_locally(directory, source, *arguments):
 
 
 def run_on_second_device(directory, source, *arguments):
-    return _run(directory, source, functools.partial(second_device.run, "train.py", arguments))
+    return _run(directory, source, functools.partial(_run_with_second_device, arguments))
 
 
 def run_on_mesh(directory, source, *flags, arguments=()):
@@ -58,6 +57,12 @@ def run_on_mesh(directory, source, *flags, arguments=()):
 def _run_script(arguments):
     sys.argv = ["train.py", *arguments]
     runpy.run_path("train.py", run_name="__main__")
+
+
+def _run_with_second_device(arguments):
+    import second_device  # The oldest PyTorch that the package supports cannot import it.
+
+    second_device.run("train.py", arguments)
 
 
 def _launch(flags, arguments):

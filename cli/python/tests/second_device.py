@@ -10,7 +10,7 @@ import os
 import runpy
 import sys
 import tempfile
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import torch
@@ -35,6 +35,7 @@ class OnSecond(torch.Tensor):
         layout = elements.shape, elements.stride(), elements.storage_offset()
         with torch.inference_mode(elements.is_inference()):
             tensor = torch.Tensor._make_wrapper_subclass(cls, *layout, dtype=elements.dtype, device=f"{NAME}:0")
+        torch._C._set_conj(tensor, elements.is_conj())
         tensor.elements = elements
         return tensor
 
@@ -49,9 +50,7 @@ class OnSecond(torch.Tensor):
         return format(self.elements, spec)
 
     def __reduce_ex__(self, protocol):
-        is_parameter = isinstance(self, torch.nn.Parameter)
-        host = torch.nn.Parameter(self.elements, self.requires_grad) if is_parameter else self.elements
-        return host.__reduce_ex__(protocol)
+        return rebuild, (self.elements, isinstance(self, torch.nn.Parameter), self.requires_grad)
 
     def __deepcopy__(self, memo):
         copy = self.detach().clone()
@@ -67,7 +66,14 @@ class OnSecond(torch.Tensor):
         return self.elements.data_ptr()
 
 
+def rebuild(elements, is_parameter, requires_grad):
+    tensor = OnSecond(elements)
+    return torch.nn.Parameter(tensor, requires_grad) if is_parameter else tensor.requires_grad_(requires_grad)
+
+
 def _run(op, args, kwargs):
+    if op is aten._efficientzerotensor.default:  # Its result would have no memory.
+        op = aten.zeros.default
     target = kwargs.get("device")
     inner_args, inner_kwargs = pytree.tree_map_only(OnSecond, lambda x: x.elements, (args, kwargs))
     if target is not None and target.type == NAME:
@@ -156,8 +162,13 @@ class _Functions(TorchFunctionMode):
 class _Module(backend_registration._DummyBackendModule):
     """The functions that PyTorch expects of a device's module."""
 
+    _initialized = True
+
     def manual_seed_all(self, seed):
-        _GENERATOR.manual_seed(seed ^ 0x5EED5EED)
+        _GENERATOR.manual_seed(seed ^ 0x5EED5EED)  # The mesh's GPU derives its seed so too.
+
+    def device(self, index):
+        return nullcontext()
 
     def get_rng_state(self, device=None):
         return _GENERATOR.get_state()
@@ -270,10 +281,11 @@ def install():
 
     def load_to_second(file, map_location=None, **options):
         loaded = load(file, "cpu", **options)
-        target = _renamed(map_location)
-        is_second = isinstance(target, torch.device) and target.type == NAME
-        return pytree.tree_map_only(torch.Tensor, lambda x: x.to(target), loaded) if is_second else loaded
+        if not isinstance(map_location, (str, torch.device)):
+            return loaded
+        return pytree.tree_map_only(torch.Tensor, lambda x: x.to(_renamed(map_location)), loaded)
 
+    torch.serialization.add_safe_globals([rebuild])
     torch.load = load_to_second
     _Functions().__enter__()
     _Factories().__enter__()
@@ -291,4 +303,6 @@ def run(path, arguments):
 
 
 if __name__ == "__main__":
-    run(sys.argv[1], sys.argv[2:])
+    import second_device  # Pickled tensors and child processes refer to the module by this name.
+
+    second_device.run(sys.argv[1], sys.argv[2:])

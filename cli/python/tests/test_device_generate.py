@@ -9,6 +9,8 @@ import pytest
 import torch
 import transformers as T
 from devices import SharedLink, on_mesh
+from idlemesh._device.generators import generator_of
+from idlemesh._device.names import named
 from idlemesh._frameworks import decoding
 from idlemesh._frameworks.attachment import Attachment
 from idlemesh._frameworks.driver import Driver
@@ -68,15 +70,20 @@ def test_text_ends_with_its_last_row_and_the_cache_grows_until_then(link, monkey
     assert statistics.evaluation_calls == 1 and statistics.waits.total() <= 12
 
 
-def test_sampling_follows_the_distribution_and_the_seed_and_never_repeats(link):
+@pytest.mark.parametrize("device", ["cpu", "cuda"])
+def test_sampling_follows_the_distribution_and_the_seed_and_never_repeats(link, device):
     model = llama()
     options = {"do_sample": True, "top_k": 5, "max_new_tokens": 3, "num_return_sequences": 500, "eos_token_id": None}
     prompt = torch.tensor([[5, 7, 9]])
     want = model.generate(prompt, **options)
+    seed = generator_of(named(device)).manual_seed
     with generating_on_mesh(link) as statistics:
-        torch.manual_seed(1)
+        model.to(device)
+        prompt = prompt.to(device)
+        seed(1)
         first, second = (model.generate(prompt, **options) for _ in range(2))
-        torch.manual_seed(1)
+        assert first.device.type == device
+        seed(1)
         assert torch.equal(model.generate(prompt, **options), first) and not torch.equal(first, second)
         flat = model.generate(prompt, **options | {"top_k": 0, "temperature": 1e6})
     assert statistics.evaluation_calls == 4

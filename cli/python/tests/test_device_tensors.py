@@ -291,6 +291,7 @@ def sign_of_a_zero():
 
 def snapshot_in_another_thread():
     y, copies = output(), []
+    y = y if type(y) is torch.Tensor else y.cuda()
     thread = threading.Thread(target=lambda: copies.append(y.cpu() if type(y) is not torch.Tensor else y.clone()))
     thread.start()
     thread.join()

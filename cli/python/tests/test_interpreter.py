@@ -130,3 +130,30 @@ def test_workers_see_the_script_s_gpu(tmp_path):
     (tmp_path / "train.py").write_text(WORKERS)
     got = run(tmp_path, "-m", "idlemesh", "train.py")
     assert list(map(json.loads, got.stdout.splitlines())) == [["cuda", 1, 3]] * 3, got.stderr
+
+
+TRIAL = """
+import sitecustomize, sys, torch
+
+print(torch.cuda.is_available(), sitecustomize.IS_THE_USERS, flush=True)
+layer = torch.nn.Linear(2, 1).cuda()
+layer(torch.ones(2, device="cuda")).sum().backward()
+print(layer.bias.grad.device, layer.bias.grad.item())
+"""
+
+SWEEP = """
+import os, subprocess, sys
+
+sys.exit(subprocess.run([sys.executable, "trial.py"], env=os.environ | {"PYTHONPATH": "site"}).returncode)
+"""
+
+
+@pytest.mark.parametrize(("flags", "code", "trained"), [([], 0, "cuda:0 1.0\n"), (["--dry-run"], 2, "")])
+def test_subprocess_sees_the_script_s_gpu_and_is_told_that_it_trains_here(flags, code, trained, tmp_path):
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site" / "sitecustomize.py").write_text("IS_THE_USERS = True")
+    (tmp_path / "trial.py").write_text(TRIAL)
+    (tmp_path / "sweep.py").write_text(SWEEP)
+    got = run(tmp_path, "-m", "idlemesh", *flags, "sweep.py")
+    assert (got.returncode, got.stdout) == (code, "True True\n" + trained), got.stderr
+    assert "trains on this machine, because it is in a process that the script has started" in got.stderr

@@ -50,6 +50,10 @@ assert model.module.bias.isfinite()
 end.record()
 torch.cuda.synchronize()
 torch.cuda.empty_cache()
+event = torch.Stream(device).record_event(torch.Event(enable_timing=True))
+assert start.elapsed_time(event) > 0 and not torch.cuda.is_current_stream_capturing()
+assert torch.accelerator.get_memory_info() == torch.cuda.mem_get_info() and torch.cuda.initial_seed() == 0
+assert torch.cuda.memory_stats()["allocated_bytes.all.peak"] == torch.cuda.memory_stats()["num_ooms"] == 0
 assert start.elapsed_time(end) > 0 and torch.cuda.max_memory_allocated() == 0
 
 state = torch.cuda.get_rng_state()
@@ -60,6 +64,13 @@ torch.save(model.state_dict(), "model.pt")
 model.load_state_dict(torch.load("model.pt", map_location="cuda:0"))
 safetensors.torch.save_file(model.state_dict(), "model.safetensors")
 model.load_state_dict(safetensors.torch.load_file("model.safetensors", device="cuda"))
+
+torch.save(model.module, "whole.pt")
+loaded = [torch.load("whole.pt", where, weights_only=False).bias for where in (None, "cpu", "cuda")]
+assert [(x.is_cuda, x.device.type) for x in loaded] == [(True, "cuda"), (False, "cpu"), (True, "cuda")]
+legacy = torch.cuda.FloatTensor([1, 2])
+assert isinstance(legacy, torch.cuda.FloatTensor) and legacy.type() == "torch.cuda.FloatTensor"
+assert legacy.new(3).is_cuda and legacy.new_tensor([1]).is_cuda and not legacy.type(torch.LongTensor).is_cuda
 """
 
 

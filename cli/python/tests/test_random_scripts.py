@@ -1,4 +1,4 @@
-"""Generated scripts record under python -m idlemesh what they record locally."""
+"""Generated scripts record under python -m idlemesh what they record with an eager second device."""
 
 import os
 import subprocess
@@ -9,8 +9,9 @@ import random_scripts
 from launching import differences
 
 
+@pytest.mark.since_pytorch(2, 10)
 @pytest.mark.parametrize("seed", range(4))
-def test_script_follows_its_local_run(seed, tmp_path):
+def test_script_follows_its_eager_run(seed, tmp_path):
     _, source = random_scripts.draw(seed)
     verdict, reason = random_scripts.judge(source, tmp_path)
     assert verdict == "right", reason

@@ -4,9 +4,11 @@ This is the design of PyTorch's lazy tensors and of torch_xla. No Python is skip
 *client* or *host* is the machine that runs the script. The *service* is the job on the mesh that holds the script's
 tensors and runs its graphs, with a program called the *runner*.
 
+- A tensor's *named device* is the CPU or the GPU, and decides what a move copies; see names.py. Its *placement* is the
+  client or the mesh, and decides only the speed. A tensor on the GPU that is placed on the client is *staged*.
 - A `Buffer` is an allocation on the device, and a `Value` is a buffer or a view of one. A buffer's *mirror* is the
-  client's copy of its elements, if it has one. Its *loan* is a further copy that the script's NumPy arrays share. Its
-  *upload* is what must be sent before the device can use it.
+  client's copy of its elements, if it has one. Its *loan* is a further copy that the script's arrays or host tensors
+  share. Its *upload* is what must be sent before the device can use it.
 - An `Entry` is a queued call, and a `Segment` is the part of the queue that becomes one graph.
 - A `Step` says which `Phase` of a training step the script is in, which decides where the queue is cut.
 - A call's *signature* is its operator, the layouts of its operands and its other arguments; see _capture/signatures.py.

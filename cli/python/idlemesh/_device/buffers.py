@@ -41,11 +41,13 @@ class Buffer:
     """One allocation on the device, which a tensor shares with its views."""
 
     __slots__ = (
-        *("id", "is_parameter", "is_used", "is_written", "last_known"),
+        *("device", "id", "is_parameter", "is_used", "is_written", "last_known"),
         *("layout", "loan", "mirror", "owner", "upload"),
     )
 
-    def __init__(self, id: int | None, layout: Layout, owner: Owner) -> None:
+    def __init__(self, id: int | None, layout: Layout, owner: Owner, device: torch.device) -> None:
+        self.device = device
+        """The device that the script has named, as CPU or GPU of names.py."""
         self.id = id
         """The tensor's ID in the service. It is None for a copy of a host tensor, which travels with its graph."""
         self.layout = layout
@@ -53,7 +55,7 @@ class Buffer:
         self.mirror: torch.Tensor | None = None
         """The elements as of the end of the queue, if the client has them."""
         self.loan: torch.Tensor | None = None
-        """A copy of the mirror that the script's NumPy arrays share. The two are kept equal while those live."""
+        """A copy of the mirror that arrays, storages or host tensors share. The two are kept equal while those live."""
         self.last_known: torch.Tensor | None = None
         """The elements that the tensor had when it moved to the device. A trainer gets them back if the mesh fails."""
         self.upload: torch.Tensor | Weight | Zeros | None = None

@@ -1,4 +1,4 @@
-"""Receives every ATen call on a DeviceTensor, and queues it, or else runs it on the client."""
+"""Receives every ATen call on a DeviceTensor or a StagedTensor, and queues it, or else runs it on the client."""
 
 import functools
 import itertools
@@ -21,16 +21,19 @@ from .._capture.function import dense_layout
 from .._capture.placeholder import Layout
 from .._capture.recording import flattened, schema_of, written_tensors
 from .._capture.scalars import LARGEST_EXACT_INTEGER, POWERS, formula_of, liftable
-from .._capture.signatures import CallEncoder, SignatureCache, draw_seed
+from .._capture.signatures import CallEncoder, SignatureCache
 from .._ops.aten import aten, functional_variant, name_of, tensors_in
 from .buffers import Buffer, Entry, Owner, Value, Zeros
 from .collector import Collector
+from .eager import seeded
 from .executor import Executor
-from .memory import have_same_bytes, is_shared
+from .memory import have_same_bytes, is_loan_in_use, note_loan
+from .names import CPU, GPU, named
 from .signatures import DeviceSignature, Route, is_storable
+from .staging import results_on, run_staged
 from .statistics import Statistics
 from .step import Phase
-from .tensor import DeviceTensor, wrap
+from .tensor import DeviceTensor, with_device, wrap
 
 _MAX_ENTRIES = 50_000
 # Without no_grad, an evaluation looks like one endless forward pass, so a queue of this length is sent at the next call
@@ -44,25 +47,31 @@ Handler = Callable[[Any, Sequence[Any], dict[str, Any]], Any]
 
 
 class Dispatcher:
-    """The backend of DeviceTensor. It is safe for concurrent use."""
+    """The backend of WrapperTensor. It is safe for concurrent use."""
+
+    draw: Callable[..., Any]
+    """The function that handles a random call. It is a Handler that also takes the named device."""
 
     def __init__(self, executor: Executor, statistics: Statistics, collector: Collector) -> None:
         self.handlers: dict[Any, Handler] = {
             aten.detach.default: lambda _, args, __: wrap(args[0]._value, args[0]._owner),
             aten.is_pinned.default: lambda *_: False,
-            aten.zeros_like.default: self._zeros_like,
-            aten.set_.source_Tensor: self._set,
+            aten.zeros_like.default: functools.partial(self._on_named_device, self._zeros_like),
+            aten._to_copy.default: self._to_copy,
         }
         """The function that handles each operator. An operator that has none gets one at its first call."""
         self.step = executor.step
         self.has_tensors = False
-        """Whether anything has moved to the device."""
+        """Whether the script may have a WrapperTensor."""
+        self.is_generating = False
+        """Whether the calls belong to a step of generate, which the device repeats with its own random numbers."""
+        self.process: int | None = os.getpid()
+        """The process that may use the mesh, if any."""
         self._handlers_by_identity: dict[int, Handler] = {}  # Hashing an operator would call a Python function.
         self._executor = executor
         self._statistics = statistics
         self._collector = collector
         self._lock = threading.RLock()
-        self._process = os.getpid()
         self._plain_keys = torch._C._dispatch_tls_local_include_set(), torch._C._dispatch_tls_local_exclude_set()
         self._ids = itertools.count(1)
         # A larger integer stays in the signature, where it keeps its exact value at the cost of a graph of its own.
@@ -77,6 +86,10 @@ class Dispatcher:
         self._path = 0
         self._locations: dict[int, Location] = {}
 
+    @property
+    def has_mesh(self) -> bool:
+        return os.getpid() == self.process
+
     def dispatch(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         with self._lock:
             handler = self._handlers_by_identity.get(id(op))
@@ -85,12 +98,21 @@ class Dispatcher:
                 self._handlers_by_identity[id(op)] = handler
             return handler(op, args, kwargs)
 
+    def dispatch_staged(self, op: Any, types: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        self.has_tensors = True
+        with torch._C.DisableTorchFunction():
+            if schema_of(op).is_random:
+                device = named(kwargs.get("device") or GPU)
+                with self._lock:
+                    return run_staged(functools.partial(self.draw, device=device), op, args, kwargs)
+            return run_staged(self.dispatch if DeviceTensor in types else _run, op, args, kwargs)
+
     def read(self, tensor: DeviceTensor) -> torch.Tensor:
         buffer = tensor._value.buffer
         with self.outside_script():
             self._fetch([buffer])
             assert buffer.mirror is not None
-            return tensor._value.within(buffer.mirror)
+            return tensor._value.within(buffer.mirror if buffer.loan is None else buffer.loan)
 
     def lend(self, tensor: DeviceTensor) -> torch.Tensor:
         buffer = tensor._value.buffer
@@ -99,38 +121,59 @@ class Dispatcher:
                 self._fetch([buffer])
                 assert buffer.mirror is not None
                 buffer.loan = buffer.layout.empty().copy_(buffer.mirror)
+                note_loan(buffer.loan)
             return tensor._value.within(buffer.loan)
+
+    def borrow(self, tensor: torch.Tensor, device: torch.device) -> DeviceTensor:
+        with self.outside_script():
+            loan = _as_dense(tensor)
+            is_view = loan is None
+            if loan is None:
+                layout = Layout.of(tensor)
+                loan = tensor.data.as_strided((layout.end() - layout.offset,), (1,))
+            borrowed = self.move(loan.clone(), device)
+            borrowed._value.buffer.loan = loan
+            note_loan(loan)
+            if is_view:
+                borrowed = self.call(aten.as_strided.default, (borrowed, [*tensor.shape], [*tensor.stride()], 0), {})
+            return borrowed
 
     def fetch(self, tensors: Sequence[DeviceTensor]) -> None:
         """Downloads some tensors in one round trip, so that reading them afterwards needs no wait."""
         with self.outside_script():
             self._fetch([tensor._value.buffer for tensor in tensors])
 
-    def move(self, tensor: torch.Tensor) -> DeviceTensor:
-        """Returns a tensor on the device with a host tensor's elements. It takes over that memory if it is dense."""
+    def move(self, tensor: torch.Tensor, device: torch.device) -> DeviceTensor:
+        """Returns a tensor on the mesh with a host tensor's elements. It takes over that memory if it is dense."""
         with self.outside_script():
-            layout = dense_layout(tensor)
-            is_dense = all(a == b or size == 1 for size, a, b in zip(layout.shape, layout.stride, tensor.stride()))
-            elements = tensor.detach().as_strided(layout.shape, layout.stride) if is_dense else tensor.detach().clone()
+            elements = _as_dense(tensor)
+            if elements is None:
+                elements = tensor.detach().clone()
             self.has_tensors = True
-            moved = self._new(layout, next(self._ids))
+            moved = self._new(dense_layout(tensor), next(self._ids), device)
             buffer = moved._value.buffer
             buffer.mirror = buffer.upload = buffer.last_known = elements
             buffer.is_used = False
             return moved
 
-    def zeros(self, layout: Layout) -> DeviceTensor:
+    def place(self, tensor: torch.Tensor, device: torch.device) -> torch.Tensor:
+        """Returns a copy of a host tensor on a named device, with its elements on the mesh if that can hold them."""
+        copy = tensor.clone()
+        placed: torch.Tensor = self.move(copy, device) if can_move(copy) else with_device(copy, device)
+        return placed
+
+    def zeros(self, layout: Layout, device: torch.device) -> DeviceTensor:
         """Returns zeros that the device creates outside any graph.
 
         An optimizer's state starts so. The first step then has the same graph as all later ones.
         """
-        tensor = self._new(layout, next(self._ids))
+        tensor = self._new(layout, next(self._ids), device)
         tensor._value.buffer.upload = Zeros.ZEROS
         return tensor
 
-    def placeholder(self, layout: Layout) -> DeviceTensor:
+    def placeholder(self, layout: Layout, device: torch.device) -> DeviceTensor:
         """Returns a tensor without elements, whose buffer gets an upload for each run of a graph."""
-        return self._new(layout, None)
+        return self._new(layout, None, device)
 
     def whole(self, view: DeviceTensor) -> DeviceTensor:
         """Returns the tensor from which a view was directly made."""
@@ -138,8 +181,9 @@ class Dispatcher:
         return wrap(view._value.parent, view._owner)
 
     def is_only_name(self, tensor: DeviceTensor) -> bool:
-        """Reports whether no other tensor shares a tensor's buffer."""
-        return sys.getrefcount(tensor._owner) <= 2  # The argument of getrefcount is one more reference.
+        """Reports whether nothing else shares a tensor's buffer."""
+        own = 2  # The argument of getrefcount is one more reference.
+        return tensor._value.buffer.loan is None and sys.getrefcount(tensor._owner) <= own
 
     def is_stored(self, tensor: DeviceTensor) -> bool:
         """Reports whether an earlier graph has computed a tensor."""
@@ -151,16 +195,18 @@ class Dispatcher:
             self.flush()
 
     @contextmanager
-    def within_model(self) -> Iterator[None]:
-        """Treats the calls within the context as one call of a model, so that a nested module does not send the queue.
+    def generating(self) -> Iterator[None]:
+        """Treats the calls within the context as one step of generate, so that a nested module does not send the queue.
 
         Other threads cannot queue calls meanwhile.
         """
         with self._lock:
             self.step.model_depth += 1
+            self.is_generating = True
             try:
                 yield
             finally:
+                self.is_generating = False
                 self.step.model_depth -= 1
 
     def end_backward(self) -> None:
@@ -209,20 +255,20 @@ class Dispatcher:
         self._note_if_sent()
 
     def _settle_loan(self, buffer: Buffer) -> None:
-        """Copies the script's writes through NumPy from a buffer's loan to its mirror.
+        """Copies the script's writes from a buffer's loan to its mirror.
 
-        It also drops the loan if no array shares it any longer.
+        It also drops the loan if nothing shares it any longer.
         """
         assert buffer.loan is not None and buffer.mirror is not None
         if not have_same_bytes(buffer.loan, buffer.mirror):
             self._fetch([buffer], will_write=True)
             buffer.mirror.copy_(buffer.loan)
             self._note_write(buffer)
-        if not is_shared(buffer.loan):
+        if not is_loan_in_use(buffer.loan):
             buffer.loan = None
 
     def _writes_to_loan(self, signature: DeviceSignature, tensors: Sequence[DeviceTensor]) -> bool:
-        """Takes over any NumPy writes to a call's operands, and reports whether the call overwrites a loaned buffer."""
+        """Takes over any writes to the operands' loans, and reports whether the call overwrites a loaned buffer."""
         with self.outside_script():
             for buffer in (tensor._value.buffer for tensor in tensors):
                 if buffer.loan is not None:
@@ -230,7 +276,7 @@ class Dispatcher:
         return any(tensors[position]._value.buffer.loan is not None for position in signature.written)
 
     def _require_own_process(self) -> None:
-        if os.getpid() != self._process:
+        if not self.has_mesh:
             raise Error("a worker process cannot use a tensor on the mesh; call .cpu() first, or pass num_workers=0")
 
     def _note_if_sent(self) -> None:
@@ -250,29 +296,43 @@ class Dispatcher:
         if schema_of(op).is_view and op.has_kernel_for_dispatch_key(torch._C.DispatchKey.CompositeImplicitAutograd):
             # Such a view operator may have to copy, as contiguous does.
             return lambda op, args, kwargs: op.decompose(*args, **kwargs)
+        if op.overloadpacket is aten.set_:
+            return self._set
         if torch.Tag.inplace_view in op.tags:
             return self._change_layout
         if schema_of(op).is_random:
             return self._draw
-        if formula_of(op) is None:
-            return self.call
-        return self._power if op in POWERS else functools.partial(self.call, lifts=True)
+        if op in POWERS:
+            return self._power
+        handler: Handler = self.call if formula_of(op) is None else functools.partial(self.call, lifts=True)
+        return functools.partial(self._on_named_device, handler) if "device" in schema_of(op).names else handler
+
+    def _on_named_device(self, handler: Handler, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Handles an operator that may name the device of its result. The graph is the same for both devices."""
+        device = named(kwargs.get("device"))
+        if device is not CPU and device is not GPU:
+            return handler(op, args, kwargs)
+        return with_device(handler(op, args, {**kwargs, "device": CPU}), device)
+
+    def _to_copy(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Downloads a tensor that leaves the GPU, because scripts move there what they read or want to keep."""
+        (tensor,) = args
+        device = named(kwargs.get("device"))
+        if device is CPU and tensor._value.buffer.device is GPU:
+            with self.outside_script():
+                return op(self.read(tensor), **kwargs)
+        if str(device) == "meta":  # Forward-mode autograd infers shapes with such copies.
+            shape, stride, _, dtype = tensor._value.layout
+            return op(torch.empty_strided(shape, stride, dtype=dtype, device="meta"), **kwargs)
+        return self._on_named_device(self.call, op, args, kwargs)
 
     def _power(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         lifted = liftable(op, args)
         return self.call(op, lifted or args, kwargs, lifts=lifted is not None)
 
     def _draw(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Queues a random call with a seed from PyTorch's generator.
-
-        torch.manual_seed, a restored generator state and activation checkpointing then repeat the device's numbers too.
-        """
-        if self._is_before_first_use(tensors_in([args, *kwargs.values()])):
-            return self.run_on_client(op, args, kwargs, None)
-        options = dict(kwargs)
-        with torch._C.DisableTorchFunction():
-            seed = draw_seed(options.pop("generator", None))
-        return self.call(op, args, options, seed=seed)
+        device = named(kwargs.get("device")) or _device_among(tensors_in([args, *kwargs.values()]))
+        return self.draw(op, args, kwargs, device)
 
     def _for_each(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         with torch._C.DisableTorchFunction():
@@ -284,14 +344,22 @@ class Dispatcher:
         is_state = args[0]._value.buffer.is_parameter and not self.step.is_in_forward
         is_contiguous = layout == Layout.of_shape(layout.shape, layout.dtype)
         if is_plain and is_state and is_contiguous and layout.dtype.is_floating_point and 0 not in layout.shape:
-            return self.zeros(layout)
+            return self.zeros(layout, args[0]._value.buffer.device)
         return self.call(op, args, kwargs)
 
     def _set(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        if not all(isinstance(x, DeviceTensor) for x in args):
-            return self.run_on_client(op, args, kwargs, None)
-        args[0].rebind(args[1])
-        return args[0]
+        """Runs set_, after which a tensor shares the memory of another tensor or of a storage."""
+        target, *source = args
+        if isinstance(target, DeviceTensor) and op is aten.set_.source_Tensor and isinstance(source[0], DeviceTensor):
+            target.rebind(source[0])
+            return target
+        with self.outside_script():
+            source = [self.lend(x) if isinstance(x, DeviceTensor) else x for x in source]
+            if not isinstance(target, DeviceTensor):
+                return op(target, *source, **kwargs)
+            host = op(torch.empty(0, dtype=target.dtype), *source, **kwargs)
+            target.rebind(self.borrow(host, target._value.buffer.device))
+            return target
 
     def _change_layout(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Runs an operator such as squeeze_, which turns a tensor into a view of its former self."""
@@ -328,7 +396,8 @@ class Dispatcher:
             return self._enqueue(signature, tensors, scalars, seed, args, kwargs)
         if route is Route.CONSTANT:
             return signature.results
-        return self.run_on_client(op, args, kwargs, None if route is Route.READ else _reason(tensors, kwargs))
+        with seeded(seed):
+            return self.run_on_client(op, args, kwargs, None if route is Route.READ else _reason(tensors, kwargs))
 
     def _enqueue(
         self,
@@ -343,15 +412,18 @@ class Dispatcher:
         if self.step.phase is not _FORWARD:
             if _is_tracked(tensors):
                 self._begin_forward()
-            elif tensors and not tensors[0]._value.buffer.is_used and self._is_before_first_use(tensors):
+            elif tensors and not tensors[0]._value.buffer.is_used and seed is None and self._is_set_up(tensors):
                 return self.run_on_client(signature.op, args, kwargs, None)
         operands = []
+        device = CPU
         for tensor in tensors:
             value = tensor._value
             operands.append(value)
             buffer = value.buffer
             if buffer.loan is not None and self._writes_to_loan(signature, tensors):
-                return self.run_on_client(signature.op, args, kwargs, "an array of NumPy shares its tensor")
+                return self._write_to_loan(signature.op, args, kwargs, seed)
+            if buffer.device is GPU:
+                device = GPU
             if not buffer.is_used:
                 self._note_first_use(buffer)
         for position in signature.written:
@@ -366,13 +438,13 @@ class Dispatcher:
                 self._locations.clear()
             location = self._locations[path] = here()
         if signature.creates_one_tensor:
-            returned = self._new(signature.results, next(self._ids))
+            returned = self._new(signature.results, next(self._ids), device)
             created = [returned._value]
         elif signature.returned_operand is not None:
             returned = tensors[signature.returned_operand]
             created = []
         else:
-            results = [None if layout is None else self._new(layout, next(self._ids)) for layout in signature.created]
+            results = [None if x is None else self._new(x, next(self._ids), device) for x in signature.created]
             created = [result._value for result in results if result is not None]
             returned = signature.nest(results, tensors)
         entries = self._executor.entries
@@ -381,12 +453,19 @@ class Dispatcher:
             self.flush()
         return returned
 
+    def _write_to_loan(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], seed: int | None) -> Any:
+        """Runs a call that overwrites a lent buffer on the client. Only the runner can draw the numbers of a seed."""
+        if seed is not None:
+            drawn = self.call(op, (self.call(aten.clone.default, args[:1], {}), *args[1:]), kwargs, seed=seed)
+            op, args, kwargs = aten.copy_.default, (args[0], drawn), {}
+        return self.run_on_client(op, args, kwargs, "an array or a tensor on this machine shares its memory")
+
     def _begin_forward(self) -> None:
         if self.step.is_ready_to_send:
             self.flush()
         self.step.begin_forward()
 
-    def _is_before_first_use(self, tensors: Any) -> bool:
+    def _is_set_up(self, tensors: Any) -> bool:
         """Reports whether a call is part of setting a model up, such as initialising a weight that no graph has used.
 
         Such a call is cheaper to run on the client than to compile.
@@ -402,9 +481,9 @@ class Dispatcher:
         with torch._C.DisableTorchFunction(), torch._C._ForceDispatchKeyGuard(*self._plain_keys):
             self._executor.note_data(buffer.mirror)
 
-    def _new(self, layout: Layout, id: int | None) -> DeviceTensor:
+    def _new(self, layout: Layout, id: int | None, device: torch.device) -> DeviceTensor:
         owner = Owner()
-        return wrap(Value(Buffer(id, layout, owner), layout), owner)
+        return wrap(Value(Buffer(id, layout, owner, device), layout), owner)
 
     def _call_with_host_tensors(
         self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], lifts: bool, seed: int | None
@@ -416,7 +495,7 @@ class Dispatcher:
             if any(not isinstance(tensor, DeviceTensor) for tensor in written):
                 # The call writes to a host tensor, which the script can read at any time without a wait.
                 return self.run_on_client(op, args, kwargs, None)
-            if self._is_before_first_use(tensors) and not _is_tracked(tensors):
+            if self._is_set_up(tensors) and not _is_tracked(tensors):
                 return self.run_on_client(op, args, kwargs, None)
             if not all(isinstance(tensor, DeviceTensor) or can_move(tensor) for tensor in tensors):
                 return self.run_on_client(op, args, kwargs, _reason(tensors, kwargs))
@@ -439,7 +518,7 @@ class Dispatcher:
         mirror = None if copy is None else copy._value.buffer.mirror
         if copy is None or mirror is None or not have_same_bytes(mirror, elements):
             layout = dense_layout(elements)
-            copy = self._new(layout, None)
+            copy = self._new(layout, None, CPU)
             buffer = copy._value.buffer
             buffer.mirror = buffer.upload = layout.empty().copy_(elements)
             buffer.is_used = False
@@ -467,7 +546,8 @@ class Dispatcher:
             if reason is not None and not is_set_up:
                 size = sum(host.nbytes for host in hosts.values())
                 self._statistics.note_client_call(name_of(op), reason, size, here())
-            returned = {id(hosts[id(x)]): x for x in written}
+            returned: dict[int, torch.Tensor] = {id(hosts[id(x)]): x for x in written}
+            device = _device_among(own)
             mirrors = {host.untyped_storage()._cdata for host in hosts.values()}
             stays = is_set_up and not self.step.is_in_forward and not schema_of(op).is_view
 
@@ -477,9 +557,12 @@ class Dispatcher:
                 if x.layout is torch.strided and not x.is_nested and x.untyped_storage()._cdata in mirrors:
                     x = x.clone()
                 is_given = any(x is other for other in flattened([list(args), *kwargs.values()]))
-                return self.move(x) if stays and can_move(x) and not is_given else x
+                if is_given:
+                    returned[id(x)] = x
+                return self.move(x, device) if stays and can_move(x) and not is_given else x
 
-            return pytree.tree_map_only(torch.Tensor, for_script, result)
+            results = pytree.tree_map_only(torch.Tensor, for_script, result)
+            return results_on(op, results, device, returned)
 
     def _store(self, tensor: DeviceTensor, host: torch.Tensor, place: tuple[int, Layout]) -> None:
         """Takes note that a call on the client has overwritten a tensor's mirror.
@@ -488,10 +571,10 @@ class Dispatcher:
         """
         self._note_write(tensor._value.buffer)
         if _place(host) != place:
-            tensor.rebind(self.move(host.clone()))
+            tensor.rebind(self.move(host.clone(), tensor._value.buffer.device))
 
     def _note_write(self, buffer: Buffer) -> None:
-        """Passes a change of a buffer's mirror on to the device, to the checksum and to NumPy."""
+        """Passes a change of a buffer's mirror on to the device, to the checksum and to its loan."""
         assert buffer.mirror is not None
         buffer.upload = buffer.mirror
         if buffer.is_used:
@@ -507,6 +590,23 @@ def can_move(tensor: torch.Tensor) -> bool:
 
 
 _is_storable = functools.cache(is_storable)
+
+
+def _run(op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    return op(*args, **kwargs)
+
+
+def _as_dense(tensor: torch.Tensor) -> torch.Tensor | None:
+    """Returns another tensor on the same memory with the layout of a clone, or None if that memory has gaps."""
+    layout = dense_layout(tensor)
+    if not all(a == b or size == 1 for size, a, b in zip(layout.shape, layout.stride, tensor.stride())):
+        return None
+    return tensor.data.as_strided(layout.shape, layout.stride).data  # A view would also keep its base alive.
+
+
+def _device_among(tensors: Any) -> torch.device:
+    """Returns the named device of a call's results, which is the GPU if any of its operands on the mesh is there."""
+    return GPU if any(isinstance(x, DeviceTensor) and x._value.buffer.device is GPU for x in tensors) else CPU
 
 
 def _views_of(signature: DeviceSignature, tensor: DeviceTensor) -> Any:

@@ -38,7 +38,7 @@ def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]
         signature = entry.signature
         operands = [value.within(elements[value.buffer]) for value in entry.operands]
         args, kwargs = arguments(signature.call, operands.__getitem__, entry.scalars.__getitem__)
-        with _seeded(entry.seed):
+        with seeded(entry.seed):
             results = flattened(signature.op(*args, **kwargs))
         if "empty" in signature.op.__name__:  # The runner fills a new tensor with zeros.
             results[0].zero_()
@@ -52,7 +52,8 @@ def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]
 
 
 @contextmanager
-def _seeded(seed: int | None) -> Iterator[None]:
+def seeded(seed: int | None) -> Iterator[None]:
+    """Makes PyTorch draw from a seed within the context, if there is one."""
     if seed is None:
         yield
         return

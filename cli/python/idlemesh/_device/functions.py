@@ -1,40 +1,39 @@
 """Adapts PyTorch's Python functions to the mesh, above autograd. This holds for the threads that start later too."""
 
-import sys
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from .._base.source import is_users
-from .._capture.environment import REPLACEMENTS, TRANSPARENT, on_cpu, without_dispatch
+from .._capture.environment import REPLACEMENTS, TRANSPARENT, without_dispatch
 from .._capture.scalars import LARGEST_EXACT_INTEGER
 from .._ops.aten import aten, tensors_in
 from .._ops.attention import attention, fits
-from .dispatcher import Dispatcher
+from .dispatcher import Dispatcher, can_move
+from .generators import generator_of
+from .memory import note_array, note_source
+from .moves import Moves
+from .names import GPU, named
 from .placement import Placement
-from .tensor import CPU, DeviceTensor
+from .tensor import DeviceTensor, StagedTensor, WrapperTensor, device_of, elements_of, is_on_mesh, on_host, with_device
 
 _Handler = Callable[[Any, Sequence[Any], dict[str, Any]], Any]
 
 _IN_PLACE_OPERATORS = ("add", "sub", "mul", "truediv", "div", "floordiv", "mod", "pow", "and", "or", "xor")
 _NOT_WRITING = ("requires_grad_", "share_memory_", "detach_", "set_", "rename_")
 _FILL_VALUES: dict[Any, int | None] = {torch.empty: 0, torch.zeros: 0, torch.ones: 1, torch.full: None}
+_DROPOUTS = (F.dropout, F.dropout1d, F.dropout2d, F.dropout3d, F.alpha_dropout, F.feature_alpha_dropout)
 _COMPARISONS = [form.format(name) for name in ("eq", "ne", "lt", "le", "gt", "ge") for form in ("{}", "__{}__")]
+_DROPOUT_POSITION = 4  # This is the position of dropout_p among the arguments of attention.
 _MIN_DEVICE_MASK = 1 << 20  # A comparison on the host with at least this many results moves to the device.
 
 
 def _has_device_tensor(*arguments: Any) -> bool:
     return any(type(x) is DeviceTensor for x in tensors_in(arguments))
-
-
-def _for_host(kwargs: dict[str, Any]) -> dict[str, Any]:
-    if "device" in kwargs:
-        kwargs = {**kwargs, "device": on_cpu(kwargs["device"])}
-    return {**kwargs, "pin_memory": False} if kwargs.get("pin_memory") else kwargs
 
 
 def _is_in_custom_function() -> bool:
@@ -44,25 +43,12 @@ def _is_in_custom_function() -> bool:
 
 def _is_outer_comparison(operands: Sequence[Any]) -> bool:
     """Reports whether a row and a column of host integers, which are exact as floats, broadcast to a large matrix."""
+    operands = [elements_of(x) for x in operands]
     if len(operands) != 2 or not all(type(x) is Tensor and x.dtype is torch.int64 and x.is_cpu for x in operands):
         return False
     row, column = sorted(operands, key=Tensor.dim)
     is_outer = row.dim() == 1 and column.shape[-1] == 1 and row.numel() * column.numel() >= _MIN_DEVICE_MASK
     return is_outer and all(-LARGEST_EXACT_INTEGER <= x.min() and x.max() <= LARGEST_EXACT_INTEGER for x in operands)
-
-
-class _Download(torch.autograd.Function):
-    """Copies a tensor to the host, and its gradient back."""
-
-    @staticmethod
-    def forward(_: Any, tensor: DeviceTensor) -> Tensor:
-        return tensor.to_host()
-
-    @staticmethod
-    def backward(_: Any, *gradients: Tensor) -> Tensor:
-        (gradient,) = gradients
-        is_plain = type(gradient) is Tensor and not gradient.requires_grad
-        return DeviceTensor.backend.move(gradient.clone()) if is_plain else gradient
 
 
 class _SimplifiedMask(NamedTuple):
@@ -82,26 +68,27 @@ class Functions(TorchFunctionMode):
         super().__init__()
         self._dispatcher = dispatcher
         self._placement = placement
+        self._moves = Moves(dispatcher)
         self._mask: _SimplifiedMask | None = None
         writers = [name for name in dir(Tensor) if name.endswith("_") and name[0] != "_" and name not in _NOT_WRITING]
         writers += [*(f"__i{name}__" for name in _IN_PLACE_OPERATORS), "__setitem__"]
         self._handlers: dict[Any, _Handler] = {getattr(Tensor, name): self._write for name in writers}
+        self._handlers |= self._moves.handlers
+        self._handlers |= dict.fromkeys(_DROPOUTS, self._dropout)
         self._handlers |= dict.fromkeys(_FILL_VALUES, self._create)
         self._handlers |= {getattr(Tensor, name): self._compare for name in _COMPARISONS}
         self._handlers |= dict.fromkeys(TRANSPARENT, self._within_mode)
         self._handlers |= {function: _on_device(replacement) for function, replacement in REPLACEMENTS.items()}
         self._handlers |= {
             torch.autograd.backward: self._backward,
-            Tensor.to: self._to,
-            Tensor.cpu: self._cpu,
-            Tensor.type: self._type,
-            Tensor.numpy: self._share,
-            Tensor.__array__: self._share,
-            Tensor.cuda: lambda _, args, __: args[0],
+            Tensor.numpy: _share,
+            Tensor.__array__: _share,
+            torch.as_tensor: self._from_array,
+            torch.asarray: self._from_array,
             Tensor.pin_memory: lambda _, args, __: args[0],
-            Tensor.share_memory_: lambda func, args, _: args[0] if type(args[0]) is DeviceTensor else func(*args),
-            Tensor.data.__set__: self._set_data,  # type: ignore[attr-defined]
-            F.scaled_dot_product_attention: _on_device(self._attention),
+            Tensor.share_memory_: self._share_memory,
+            Tensor.bernoulli_: self._write_mask,
+            F.scaled_dot_product_attention: self._any_attention,
             torch.tensor_split: self._with_host_indices,
             Tensor.tensor_split: self._with_host_indices,
         }
@@ -110,7 +97,7 @@ class Functions(TorchFunctionMode):
         handler = self._handlers.get(func)
         if handler is not None:
             return handler(func, args, kwargs or {})
-        return func(*args, **_for_host(kwargs)) if kwargs else func(*args)
+        return self._moves.call(func, args, kwargs) if kwargs else func(*args)
 
     def run_within(self, function: Callable[..., Any], *args: Any) -> Any:
         """Runs the body of a new thread within this mode, because PyTorch keeps its modes for each thread."""
@@ -121,14 +108,21 @@ class Functions(TorchFunctionMode):
         """Removes all handlers, so that threads which outlive the session get plain PyTorch."""
         self._handlers.clear()
 
-    def _share(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        array = func(*args, **kwargs)
-        if type(args[0]) is not DeviceTensor:
-            self._placement.note_array(args[0], array)
-        return array
+    def _from_array(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        tensor = self._moves.call(func, args, kwargs)
+        is_from_array = bool(args) and isinstance(args[0], np.ndarray) and type(tensor) is Tensor
+        if is_from_array and not tensor.untyped_storage().resizable():  # A copy could be resized.
+            note_source(tensor, args[0])
+        return tensor
 
-    def _type(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        return func(*[x.replace(".cuda.", ".") if type(x) is str else x for x in args], **kwargs)
+    def _share_memory(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Brings a tensor of the CPU back for the other processes. One on the GPU is left alone, as by PyTorch."""
+        (tensor,) = args
+        if device_of(tensor) is GPU:
+            return tensor
+        if type(tensor) is DeviceTensor:
+            self._placement.bring_back_some([tensor])
+        return func(tensor)
 
     def _create(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Puts a step's new floats on the device if they are meant for it, as in zeros(n, device=x.device).
@@ -137,14 +131,15 @@ class Functions(TorchFunctionMode):
         run there.
         """
         dispatcher = self._dispatcher
-        is_for_device = kwargs.get("device") is CPU and dispatcher.step.is_under_way
+        is_for_device = is_on_mesh(kwargs.get("device")) and dispatcher.step.is_under_way
         if is_for_device and kwargs.keys() <= {"device", "dtype"}:
             like = func(*args, **{**kwargs, "device": "meta"})
             value = args[1] if func is torch.full else _FILL_VALUES[func]
             is_float = like.is_floating_point() and like.dtype is not torch.float64
             if is_float and like.dim() and like.numel() and isinstance(value, (int, float)):
-                return dispatcher.dispatch(aten.full.default, (list(like.shape), value), {"dtype": like.dtype})
-        return func(*args, **_for_host(kwargs))
+                options = {"dtype": like.dtype, "device": named(kwargs["device"])}
+                return dispatcher.dispatch(aten.full.default, (list(like.shape), value), options)
+        return self._moves.call(func, args, kwargs)
 
     def _compare(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Runs a large comparison of host integers on the device, so that its result need not be uploaded.
@@ -155,7 +150,8 @@ class Functions(TorchFunctionMode):
         dispatcher = self._dispatcher
         if dispatcher.step.is_under_way and _is_in_custom_function() and not kwargs and _is_outer_comparison(args):
             # The runner computes with integers on its CPU, so floats are passed.
-            return func(*(dispatcher.copy_of(x.float()) for x in args))
+            mask = func(*(dispatcher.copy_of(elements_of(x).float()) for x in args))
+            return with_device(mask, GPU) if StagedTensor in map(type, args) else mask
         return func(*args, **kwargs)
 
     def _within_mode(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
@@ -175,45 +171,35 @@ class Functions(TorchFunctionMode):
             self._placement.promote(args[0])
         return func(*args, **kwargs)
 
-    def _set_data(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        tensor, data = args
-        if isinstance(data, DeviceTensor) and not isinstance(tensor, DeviceTensor):
-            return self._placement.assign(tensor, data)
-        return func(tensor, data)
+    def _write_mask(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Handles bernoulli_. The runner draws the GPU's masks, so a staged tensor would have to wait for its own."""
+        if type(args[0]) is StagedTensor and self._dispatcher.has_mesh:
+            self._placement.promote(args[0])
+        return self._write(func, args, kwargs)
 
-    def _to(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Handles Tensor.to. The tensor stays where it is, unless the user's own code names the CPU.
+    def _dropout(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Uploads a staged input of dropout, which would otherwise have to wait for its mask."""
+        if kwargs.get("training") and kwargs.get("p") and not kwargs.get("inplace"):
+            return func(self._uploaded(args[0]), *args[1:], **kwargs)
+        return func(*args, **kwargs)
 
-        On a GPU that would make a copy, so the result is a copy here too.
-        """
-        tensor, *rest = args
-        device = rest[0] if rest else kwargs.get("device")
-        is_device = isinstance(device, (str, torch.device)) or type(device) is int
-        if is_device and rest:
-            rest[0] = on_cpu(device)
-        elif is_device:
-            kwargs = {**kwargs, "device": on_cpu(device)}
-        result = func(tensor, *rest, **kwargs)
-        names_cpu = type(result) is DeviceTensor and is_device and device is not CPU and str(device) == "cpu"
-        if names_cpu and is_users(sys._getframe(2).f_code.co_filename):
-            # A script that was written for the CPU may call to("cpu") in the middle of its model, where a wait would
-            # cost too much. A tensor in autograd's graph is therefore copied on the device.
-            return result.clone() if result.requires_grad and torch.is_grad_enabled() else result.to_host()
-        return result
-
-    def _cpu(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        tensor = args[0]
-        if not isinstance(tensor, DeviceTensor):
-            return func(*args, **kwargs)
-        return _Download.apply(tensor)
+    def _uploaded(self, tensor: Tensor) -> Tensor:
+        """Returns a copy on the mesh of a staged tensor, to which gradients flow back. Any other is returned as it is."""
+        if type(tensor) is not StagedTensor or not self._dispatcher.has_mesh or not can_move(tensor._elements):
+            return tensor
+        return self._dispatcher.move(tensor._elements.clone(), GPU).copy_(tensor)
 
     def _with_host_indices(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Downloads all arguments but the first, for a function such as tensor_split that reads their memory."""
 
-        def on_host(x: Any) -> Any:
-            return x.to_host() if isinstance(x, DeviceTensor) else x
-
         return func(args[0], *map(on_host, args[1:]), **{name: on_host(x) for name, x in kwargs.items()})
+
+    def _any_attention(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Uploads a staged query if attention has dropout, so that a seed gives the GPU one mask."""
+        dropout = args[_DROPOUT_POSITION] if len(args) > _DROPOUT_POSITION else kwargs.get("dropout_p")
+        if dropout and args:
+            args = [self._uploaded(args[0]), *args[1:]]
+        return _on_device(self._attention)(func, args, kwargs)
 
     def _attention(
         self,
@@ -226,11 +212,14 @@ class Functions(TorchFunctionMode):
         **options: Any,
     ) -> Any:
         """Replaces scaled_dot_product_attention on the device, and first simplifies a boolean mask on the host."""
+        if type(attn_mask) is StagedTensor and attn_mask.dtype is torch.bool:
+            attn_mask = attn_mask._elements
         is_host_mask = type(attn_mask) is Tensor and attn_mask.dtype is torch.bool and attn_mask.dim() >= 2
         if is_host_mask and not is_causal and fits(query, key, value, attn_mask, options.get("enable_gqa", False)):
             assert attn_mask is not None
             attn_mask, is_causal = self._simplified(attn_mask, (query.shape[-2], key.shape[-2]))
-        result = attention(query, key, value, attn_mask, dropout_p, is_causal, draws_key=True, **options)
+        generator = generator_of(device_of(query))
+        result = attention(query, key, value, attn_mask, dropout_p, is_causal, generator=generator, **options)
         # PyTorch's own result has the query's order of axes in memory, and scripts call view on it.
         if query.dim() == 4 and query.stride(1) < query.stride(2):
             result = result.transpose(1, 2).contiguous().transpose(1, 2)
@@ -245,6 +234,13 @@ class Functions(TorchFunctionMode):
         if last is None or last.mask is not mask or last.size != size or not torch.equal(last.elements, mask):
             last = self._mask = _SimplifiedMask(mask, size, mask.clone(), _split_mask(mask, size))
         return last.result
+
+
+def _share(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    array = func(*args, **kwargs)
+    if not isinstance(args[0], WrapperTensor):
+        note_array(args[0], array)
+    return array
 
 
 def _on_device(replacement: Callable[..., Any]) -> _Handler:

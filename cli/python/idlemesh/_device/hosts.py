@@ -9,7 +9,7 @@ from typing import Any
 import torch
 
 from .._base.source import PACKAGE, within_script
-from .tensor import DeviceTensor
+from .tensor import WrapperTensor
 
 _EXPORTERS = {
     "torch.jit": ("trace", "trace_module"),
@@ -25,7 +25,7 @@ _TRACING = (
     *(os.path.join(_TORCH, *name.split(".")[1:], "") for name in _EXPORTERS),
 )
 _MAX_DEPTH = 6  # The search for tensors goes this deep into a dataset.
-_MAX_ITEMS = 1000  # A longer list is searched only if its first item has a tensor on the mesh.
+_MAX_ITEMS = 1000  # A longer list is searched only if its first item has a wrapper.
 
 
 def exporters() -> Iterator[tuple[Any, str]]:
@@ -41,9 +41,9 @@ def is_tracing() -> bool:
     return any(frame.f_code.co_filename.startswith(_TRACING) for frame in within_script())
 
 
-def device_tensors_in(x: Any, depth: int = _MAX_DEPTH) -> Iterator[DeviceTensor]:
-    """Yields the tensors on the mesh that a dataset holds."""
-    if isinstance(x, DeviceTensor):
+def wrappers_in(x: Any, depth: int = _MAX_DEPTH) -> Iterator[WrapperTensor]:
+    """Yields the tensors on the mesh or on the GPU that a dataset holds."""
+    if isinstance(x, WrapperTensor):
         yield x
         return
     if isinstance(x, torch.utils.data.Dataset):
@@ -52,6 +52,6 @@ def device_tensors_in(x: Any, depth: int = _MAX_DEPTH) -> Iterator[DeviceTensor]
         x = list(x.values())
     if not depth or not isinstance(x, (list, tuple)):
         return
-    if len(x) <= _MAX_ITEMS or any(True for _ in device_tensors_in(x[0], depth - 1)):
+    if len(x) <= _MAX_ITEMS or any(True for _ in wrappers_in(x[0], depth - 1)):
         for item in x:
-            yield from device_tensors_in(item, depth - 1)
+            yield from wrappers_in(item, depth - 1)

@@ -1,12 +1,67 @@
 """Answers questions about the memory of tensors on the host."""
 
+import sys
+import weakref
+
 import torch
+
+from .._base.tree import Array
 
 
 def is_shared(tensor: torch.Tensor) -> bool:
     """Reports whether another tensor or an array has the same storage."""
-    own = 2  # The tensor and the storage's Python object each have a reference.
-    return bool(torch._C._storage_Use_Count(tensor.untyped_storage()._cdata) > own)
+    return _count_tensors(tensor) > 1
+
+
+def is_held_outside(tensor: torch.Tensor) -> bool:
+    """Reports whether something other than a tensor reaches a tensor's memory: an array, a storage or a process."""
+    if _count_references(tensor) > _OWN_REFERENCES:
+        return True
+    storage = tensor.untyped_storage()
+    notes = vars(storage)
+    return storage.is_shared() or bool(notes.get("_arrays")) or "_source" in notes and _is_reachable(notes["_source"])
+
+
+def note_array(tensor: torch.Tensor, array: Array) -> None:
+    """Records that an array was made from a tensor, and shares its memory."""
+    vars(tensor.untyped_storage()).setdefault("_arrays", weakref.WeakValueDictionary())[id(array)] = array
+
+
+def note_source(tensor: torch.Tensor, array: Array) -> None:
+    """Records that a tensor was made from an array, and shares its memory."""
+    vars(tensor.untyped_storage())["_source"] = weakref.ref(array)
+
+
+def note_loan(loan: torch.Tensor) -> None:
+    """Records that a buffer holds a tensor as its loan. Several buffers may have theirs in one storage."""
+    vars(loan.untyped_storage()).setdefault("_loans", weakref.WeakValueDictionary())[id(loan)] = loan
+
+
+def is_loan_in_use(loan: torch.Tensor) -> bool:
+    """Reports whether anything but its own buffer can read or write the elements of a loan."""
+    if is_held_outside(loan):
+        return True
+    loans = vars(loan.untyped_storage())["_loans"]
+    return _count_tensors(loan) > len(loans) or any(x is not loan and overlap(x, loan) for x in loans.values())
+
+
+def _count_tensors(tensor: torch.Tensor) -> int:
+    """Returns the number of tensors on a tensor's storage, whose Python object holds one more reference."""
+    return int(torch._C._storage_Use_Count(tensor.untyped_storage()._cdata)) - 1
+
+
+def _count_references(tensor: torch.Tensor) -> int:
+    return sys.getrefcount(tensor.untyped_storage())
+
+
+_OWN_REFERENCES = _count_references(torch.empty(1))
+
+
+def _is_reachable(source: "weakref.ref[Array]") -> bool:
+    """Reports whether anything but a tensor's storage refers to the array that it was made from, or to its base."""
+    own = 2  # The storage or the array has one reference, and the argument of getrefcount is another.
+    has_base = getattr(source(), "base", None) is not None
+    return sys.getrefcount(source()) > own or has_base and sys.getrefcount(getattr(source(), "base", None)) > own
 
 
 def have_same_bytes(a: torch.Tensor, b: torch.Tensor) -> bool:

@@ -28,7 +28,6 @@ class Operators:
         dispatcher.handlers |= {getattr(op, name): self._adam for op in _ADAMS for name in ("default", "tensor_lr")}
         dispatcher.handlers[aten._is_all_true.default] = lambda _, args, __: aten.all.default(args[0])
         dispatcher.handlers[aten._is_any_true.default] = lambda _, args, __: aten.any.default(args[0])
-        dispatcher.handlers[aten._to_copy.default] = self._to_copy
         dispatcher.handlers[aten.masked_select.default] = self._masked_select
         dispatcher.handlers[aten.native_layer_norm.default] = self._layer_norm
         dispatcher.handlers[aten.native_layer_norm_backward.default] = self._layer_norm_backward
@@ -53,13 +52,6 @@ class Operators:
                 else:
                     return self._dispatcher.run_on_client(op, args, kwargs, None)  # PyTorch raises its error.
             return op(x, positions, *rest, **kwargs)
-
-    def _to_copy(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Makes a copy on the device meta from the layout alone. Forward-mode autograd infers shapes with such copies."""
-        if str(kwargs.get("device")) != "meta":
-            return self._dispatcher.call(op, args, kwargs)
-        shape, stride, _, dtype = args[0]._value.layout
-        return op(torch.empty_strided(shape, stride, dtype=dtype, device="meta"), **kwargs)
 
     def _masked_select(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         x, mask = args
@@ -141,7 +133,7 @@ class Operators:
         if not all(self._dispatcher.is_only_name(x) for x in (first, second)):
             return None
         if all(_is_zeros(x._value.buffer) for x in (first, second)):
-            state = self._dispatcher.zeros(layout)
+            state = self._dispatcher.zeros(layout, first._value.buffer.device)
         else:
             state = cast(DeviceTensor, torch.stack([first, second]).clone(memory_format=torch.contiguous_format))
         for i, moment in enumerate((first, second)):

@@ -11,9 +11,11 @@ from .._capture.signatures import SEED_LIMIT
 from .buffers import Buffer, Entry
 from .dispatcher import Dispatcher
 from .executor import Executor
+from .generators import generator_of
 from .graphs import Refused, with_seeds
+from .names import CPU, GPU
 from .segment import Segment, changed_buffers
-from .tensor import DeviceTensor
+from .tensor import DeviceTensor, device_of, elements_of
 
 _MAX_INLINE = 256  # A constant of up to this many elements is sent again with each run.
 
@@ -46,9 +48,11 @@ class Repetition:
         dispatcher, executor = repeater
         self._dispatcher = dispatcher
         self._executor = executor
-        self.state = [x if isinstance(x, DeviceTensor) else dispatcher.move(x.clone()) for x in state]
+        device = GPU if any(device_of(x) is GPU for x in state) else CPU
+        self._generator = generator_of(device)
+        self.state = [x if type(x) is DeviceTensor else dispatcher.move(elements_of(x).clone(), device) for x in state]
         """The tensors that each run overwrites."""
-        inputs = [dispatcher.placeholder(Layout.of_shape(x.shape, x.dtype)) for x in data]
+        inputs = [dispatcher.placeholder(Layout.of_shape(x.shape, x.dtype), device) for x in data]
         self._data = [x._value.buffer for x in inputs]
         self._entries, results = self._record(step, inputs)
 
@@ -71,18 +75,17 @@ class Repetition:
     def _record(self, step: Step, inputs: Sequence[torch.Tensor]) -> tuple[list[Entry], Sequence[torch.Tensor]]:
         """Calls the step, and returns its queued calls and its results.
 
-        PyTorch's generator is left as it was, because each run draws its own seeds.
+        The generators are left as they were, because each run draws its own seeds.
         """
-        generator = torch.default_generator
-        before = generator.get_state()
-        with self._dispatcher.within_model(), self._executor.recording(NotRepeatable("it reads a value")) as entries:
+        before = _states()
+        with self._dispatcher.generating(), self._executor.recording(NotRepeatable("it reads a value")) as entries:
             results = step(list(inputs), list(self.state))
-        after = generator.get_state()
+        after = _states()
 
-        generator.set_state(before)
-        _draw_seeds(sum(entry.seed is not None for entry in entries))
-        has_other_draws = not torch.equal(generator.get_state(), after)
-        generator.set_state(before)
+        _restore(before)
+        self._draw_seeds(sum(entry.seed is not None for entry in entries))
+        has_other_draws = not all(map(torch.equal, _states(), after))
+        _restore(before)
         if has_other_draws:
             raise NotRepeatable("it draws random numbers on the client")
         return entries, results
@@ -94,7 +97,7 @@ class Repetition:
         for position, buffer in enumerate(inputs):
             is_copy = buffer.id is None and buffer not in self._data
             if is_copy and isinstance(buffer.upload, torch.Tensor) and math.prod(buffer.layout.shape) > _MAX_INLINE:
-                constants.append(self._dispatcher.move(buffer.upload))
+                constants.append(self._dispatcher.move(buffer.upload, CPU))
                 inputs[position] = constants[-1]._value.buffer
         return constants
 
@@ -105,9 +108,13 @@ class Repetition:
                 for buffer, tensor in zip(self._data, tensors, strict=True):
                     buffer.upload = tensor
                     self._executor.note_data(tensor)
-                seeds = _draw_seeds(len(self._segment.seeds))
+                seeds = self._draw_seeds(len(self._segment.seeds))
                 self._executor.note_data(seeds)
                 self._executor.overwrite(self._targets, self._segment, with_seeds(self._compiled, seeds.tolist()))
+
+    def _draw_seeds(self, count: int) -> torch.Tensor:
+        """Draws the seeds that the dispatcher would draw for this many random calls."""
+        return torch.randint(SEED_LIMIT, (count,), generator=self._generator)
 
 
 def _whole_buffer(tensor: torch.Tensor) -> Buffer:
@@ -116,6 +123,10 @@ def _whole_buffer(tensor: torch.Tensor) -> Buffer:
     return tensor._value.buffer
 
 
-def _draw_seeds(count: int) -> torch.Tensor:
-    """Draws the seeds that the dispatcher would draw for this many random calls."""
-    return torch.randint(SEED_LIMIT, (count,))
+def _states() -> list[torch.Tensor]:
+    return [generator_of(device).get_state() for device in (CPU, GPU)]
+
+
+def _restore(states: Sequence[torch.Tensor]) -> None:
+    for device, state in zip((CPU, GPU), states, strict=True):
+        generator_of(device).set_state(state)

@@ -2,7 +2,6 @@
 
 import functools
 import itertools
-import os
 import sys
 import threading
 from collections.abc import Callable
@@ -11,27 +10,31 @@ from pathlib import Path
 from typing import Any
 
 import torch
+import torch.utils._device
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from .._base.errors import Error
 from .._base.patching import wrap
-from .._capture.environment import on_cpu
 from .._capture.state import before_tracing
 from .._client.jobs import Quote
 from .._format.precision import Precision
 from .._remote.link import Link
-from . import comparison, hosts
+from . import comparison, hosts, loading
 from .collector import Collector
 from .dispatcher import Dispatcher
+from .draws import Draws
 from .executor import Executor
 from .functions import Functions
+from .generators import seed_gpu_from_cpu
 from .graphs import Graphs
+from .memory import note_source
+from .names import CPU, GPU, named
 from .operators import Operators
 from .outbox import Outbox
 from .placement import Placement
 from .repetitions import Repeater
 from .statistics import Statistics
-from .tensor import DeviceTensor
+from .tensor import DeviceTensor, WrapperTensor, device_of
 from .weights import write_weights
 
 
@@ -45,7 +48,6 @@ class Session:
         """The precision of the job. It may change until the first work is sent."""
         self.statistics = Statistics()
         self._link = link
-        self._process: int | None = None  # Only this process moves tensors to the device.
         graphs = Graphs(comparison.compare if compare else lambda *_: None)
         self._outbox = Outbox(link, self._write_weights, dry_run)
         self._executor = Executor(self._outbox, graphs, self.statistics)
@@ -54,6 +56,7 @@ class Session:
         self._placement = Placement(self._dispatcher, self._collector)
         self._undo = ExitStack()
         Operators(self._dispatcher)
+        Draws(self._dispatcher)
 
     @property
     def on_quote(self) -> Callable[[Quote], None] | None:
@@ -66,8 +69,10 @@ class Session:
 
     def open(self, is_child: bool = False) -> None:
         """Installs the modes, hooks and patches that send the script's models to the device. close removes them."""
-        self._process = None if is_child else os.getpid()
-        DeviceTensor.backend = self._dispatcher
+        if is_child:
+            self._dispatcher.process = None
+        WrapperTensor.backend = self._dispatcher
+        seed_gpu_from_cpu()
         self._undo.callback(self._collector.close)
         functions = Functions(self._dispatcher, self._placement)
         self._undo.enter_context(functions)
@@ -82,8 +87,12 @@ class Session:
         self._undo.callback(before_tracing.reset, before_tracing.set(self._placement.bring_back))
         patch(torch.nn.Module, "_call_impl", self._call_module)
         patch(torch.nn.Module, "to", self._move_module)
-        patch(torch.nn.Module, "cuda", lambda _, module, *__, **___: self._moved(module, keeps_aliases=False))
-        patch(torch.nn.Module, "cpu", lambda _, module: module)
+        patch(torch.nn.Module, "cuda", functools.partial(self._move_module_to, GPU))
+        patch(torch.nn.Module, "cpu", functools.partial(self._move_module_to, CPU))
+        patch(torch.nn.Module, "share_memory", self._share_module)
+        patch(torch, "from_numpy", _from_numpy)
+        patch(torch.utils._device.DeviceContext, "__torch_function__", functools.partial(_with_default, functions))
+        loading.keep_devices(self._undo)
         patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
         patch(torch.autocast, "__init__", lambda create, context, *_, **__: create(context, "cpu", None, False))
         patch(torch.inference_mode, "__enter__", _enter_without_gradients)
@@ -121,7 +130,7 @@ class Session:
     def repeater_for(self, model: torch.nn.Module) -> Repeater | None:
         """Begins a call of a model whose steps will be repeated. It returns None if the model stays on the host."""
         if id(model) not in self._placement.modules:
-            self._moved(model, keeps_aliases=True)
+            self._moved(model)
         if not self._may_move() or not all(isinstance(x, DeviceTensor) for x in model.parameters()):
             return None
         if not self._dispatcher.step.model_depth:
@@ -137,23 +146,24 @@ class Session:
         A loader's worker is not, and neither is a function such as map or a transform of torch.func.
         """
         is_transformed = torch._C._are_functorch_transforms_active()
-        return os.getpid() == self._process and not is_transformed and not hosts.is_tracing()
+        return self._dispatcher.has_mesh and not is_transformed and not hosts.is_tracing()
 
     def _export(self, export: Any, *args: Any, **kwargs: Any) -> Any:
         model = next(iter([*args, *kwargs.values()]), None)
         model = getattr(model, "__self__", model)
-        if isinstance(model, torch.nn.Module) and any(isinstance(x, DeviceTensor) for x in model.parameters()):
+        parameters = list(model.parameters()) if isinstance(model, torch.nn.Module) else []
+        if any(True for _ in hosts.wrappers_in([parameters, args, kwargs])):
             self._placement.bring_back()
         return export(*args, **kwargs)
 
     def _iterate(self, iterate: Any, loader: "torch.utils.data.DataLoader[Any]") -> Any:
         if loader.num_workers:
-            self._placement.bring_back_some(hosts.device_tensors_in(loader.dataset))
+            self._placement.bring_back_some(hosts.wrappers_in(loader.dataset))
         return iterate(loader)
 
-    def _moved(self, module: torch.nn.Module, keeps_aliases: bool) -> torch.nn.Module:
+    def _moved(self, module: torch.nn.Module) -> torch.nn.Module:
         if self._may_move():
-            self._placement.move_module(module, keeps_aliases)
+            self._placement.move_module(module)
         return module
 
     def _call_module(self, call: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
@@ -162,7 +172,7 @@ class Session:
         if dispatcher.step.model_depth:
             return call(module, *args, **kwargs)
         if id(module) not in self._placement.modules:
-            self._moved(module, keeps_aliases=True)
+            self._moved(module)
         if not isinstance(next(module.parameters(), None), DeviceTensor):
             return call(module, *args, **kwargs)
         dispatcher.begin_model_call()
@@ -173,28 +183,54 @@ class Session:
         finally:
             dispatcher.step.model_depth -= 1
 
-    def _move_module(self, to: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
+    def _move_module(self, move: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
+        """Runs Module.to, which moves a model to the mesh too, whichever device it names."""
         device = args[0] if args else kwargs.get("device")
-        is_device = isinstance(device, (str, torch.device)) or type(device) is int
-        if not is_device or str(device) == "meta":
-            return to(module, *args, **kwargs)
-        if args:
-            to(module, on_cpu(device), *args[1:], **kwargs)
-        else:
-            to(module, **{**kwargs, "device": on_cpu(device)})
-        return self._moved(module, keeps_aliases=str(device) == "cpu")
+        target = device_of(device) if isinstance(device, torch.Tensor) and not device.is_meta else named(device)
+        if target is not CPU and target is not GPU:
+            return move(module, *args, **kwargs)
+        return self._move_module_to(target, move, module, *args, **kwargs)
+
+    def _move_module_to(self, device: Any, move: Any, module: torch.nn.Module, /, *args: Any, **kwargs: Any) -> Any:
+        if not hosts.is_tracing():
+            self._placement.rename(module.parameters(), device)
+        move(module, *args, **kwargs)
+        return self._moved(module)
+
+    def _share_module(self, share: Any, module: torch.nn.Module) -> Any:
+        """Brings a model back in one search, which share_memory_ would repeat for each of its tensors."""
+        tensors = (x for x in (*module.parameters(), *module.buffers()) if isinstance(x, DeviceTensor))
+        self._placement.bring_back_some(x for x in tensors if device_of(x) is CPU)
+        return share(module)
 
     def _add_parameters(self, add: Any, optimizer: torch.optim.Optimizer, group: dict[str, Any]) -> None:
         add(optimizer, group)
         if self._may_move():
-            self._placement.move_tensors(optimizer.param_groups[-1]["params"], keeps_aliases=True)
+            self._placement.move_tensors(optimizer.param_groups[-1]["params"])
 
     def _before_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
-        self._placement.move_state(optimizer)
+        self._placement.prepare_step(optimizer)
 
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if any(isinstance(x, DeviceTensor) for group in optimizer.param_groups for x in group["params"]):
             self._dispatcher.end_step()
+
+
+def _from_numpy(from_numpy: Any, array: Any) -> Any:
+    tensor = from_numpy(array)
+    with torch._C.DisableTorchFunction():
+        if type(tensor) is torch.Tensor:
+            note_source(tensor, array)
+    return tensor
+
+
+def _with_default(
+    functions: Functions, handle: Any, context: Any, func: Any, types: Any, args: Any = (), kwargs: Any = None
+) -> Any:
+    """Lets the session's mode see a default device, whose own mode PyTorch keeps beneath all others."""
+    if func in torch.utils._device._device_constructors() and (kwargs or {}).get("device") is None:
+        return functions.__torch_function__(func, types, args, {**(kwargs or {}), "device": context.device})
+    return handle(context, func, types, args, kwargs)
 
 
 def _enter_without_gradients(_: Any, mode: Any) -> None:

@@ -13,7 +13,7 @@ from .._base.tree import flatten
 from .._capture.environment import compiling
 from .._device.repetitions import NotRepeatable, Repeater, Repetition
 from .._device.session import Session
-from .._device.tensor import DeviceTensor
+from .._device.tensor import on_host
 from .._inference.generation.cache import fixed_layers, from_tree, has_only_attention, reserve, to_tree
 from .._inference.generation.inputs import Inputs, Step
 from .._inference.generation.request import Request, problems, request_of
@@ -41,9 +41,9 @@ def try_on_device(session: Session, model: Any, prompt: Tensor, arguments: Mappi
     repeater = session.repeater_for(model) if _is_suitable(model, arguments) else None
     if repeater is None:
         return None
-    arguments = {name: x.to_host() if isinstance(x, DeviceTensor) else x for name, x in arguments.items()}
+    arguments = {name: on_host(x) for name, x in arguments.items()}
     try:
-        request = request_of(prompt.cpu(), {}, **arguments)
+        request = request_of(on_host(prompt), {}, **arguments)
     except Unsupported:
         return None
     # The loop may run a few steps beyond the end of the text, and those must not fail.
@@ -55,7 +55,7 @@ def try_on_device(session: Session, model: Any, prompt: Tensor, arguments: Mappi
     except (UserCodeReached, Exception):  # noqa: BLE001 - If the error is the script's or the mesh's, it comes again.
         return None
     session.statistics.evaluation_calls += 1
-    return loop.run()
+    return loop.run().to(prompt.device)
 
 
 def _is_suitable(model: Any, arguments: Mapping[str, Any]) -> bool:
@@ -89,7 +89,7 @@ class _Loop:
         self._capacity = min(1 << (width + _FIRST_ROOM - 1).bit_length(), self._inputs.capacity)
 
         step = self._step(0)
-        with repeater.dispatcher.within_model(), compiling(True), without_user_code():
+        with repeater.dispatcher.generating(), compiling(True), without_user_code():
             state = append(request, step, *prefill(model, step, self._inputs.prompt))
         cache = from_tree(next(iter(state.carried.values())))
         if not has_only_attention(cache) or any(layer.keys is None for layer in fixed_layers(cache)):
@@ -109,9 +109,9 @@ class _Loop:
             end = min(done + max(_TOKENS_PER_WAIT, done // _TOKENS_PER_WAIT), count, self._capacity - start)
             self._repetition.run([_data_of(self._step(number)) for number in range(done, end)])
             done = end
-            if done < count and self._request.end_tokens and self._state.finished.cpu().all():
+            if done < count and self._request.end_tokens and on_host(self._state.finished).all():
                 break
-        tokens = self._state.tokens.cpu()[:, : start + done].long()
+        tokens = on_host(self._state.tokens)[:, : start + done].long()
         return self._request.trimmed(tokens)
 
     def _step(self, number: int) -> Step:

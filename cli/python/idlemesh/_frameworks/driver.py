@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from .._base.errors import warn
 from .._base.progress import say
@@ -24,8 +24,14 @@ StepsLeft = Callable[[], int | None]
 class Driver:
     """Gives the mesh to a script for as long as it runs, or to a trainer for each of its outermost calls."""
 
-    def __init__(self, attachment: Attachment, resume: str | None) -> None:
+    _of_child: ClassVar["Driver | None"] = None  # Its session gives way to that of a trainer which the child attaches.
+
+    def __init__(self, attachment: Attachment, resume: str | None, is_child: bool = False) -> None:
         self.attachment = attachment
+        self.is_child = is_child
+        """Whether a script has started this process, which then sees its devices but moves nothing to the mesh."""
+        if is_child:
+            Driver._of_child = self
         self._resume = resume
         self._link = self._new_link(None)
         attachment._usage = self._link.usage
@@ -37,18 +43,17 @@ class Driver:
     def _new_link(self, usage: Usage | None) -> Link:
         return Link(self.attachment.options, self.attachment.precision, self._resume, usage)
 
-    def open(self, is_child: bool = False) -> None:
-        """Opens a session, and patches the libraries so that the script takes the mesh for a local GPU.
-
-        The session of a child process moves nothing to the mesh.
-        """
+    def open(self) -> None:
+        """Opens a session, and patches the libraries so that the script takes the mesh for a local GPU."""
         from .._device.session import Session
         from . import local_gpu
 
+        if Driver._of_child is not None and not self.is_child:
+            Driver._of_child.close(has_succeeded=False)
         attachment = self.attachment
         session = Session(self._link, attachment.precision, attachment.compare, attachment.dry_run)
         session.on_quote = self._report
-        session.open(is_child)
+        session.open(self.is_child)
         self._session = session
         attachment._sessions.append(session.statistics)
         local_gpu.emulate(self._undo)
@@ -74,6 +79,8 @@ class Driver:
                 say(f"idlemesh: the finished steps are kept; {how_to_continue(attachment)}")
             if not attachment.is_script:
                 self._link = self._new_link(attachment._usage)
+            if Driver._of_child is not None and not self.is_child:
+                Driver._of_child.open()
 
     @contextmanager
     def opened(self) -> Iterator[None]:

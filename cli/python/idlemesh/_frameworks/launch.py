@@ -62,7 +62,8 @@ def main() -> int:
         program = interpreter.main_path(script, arguments)
     else:
         parser.error(f"there is no file {script}")
-    attachment = Attachment({}, given.pop("precision"), not given.pop("no_compare"), given.pop("dry_run"))
+    is_dry_run = given.pop("dry_run") or children.is_within_dry_run()
+    attachment = Attachment({}, given.pop("precision"), not given.pop("no_compare"), is_dry_run)
     attachment.is_script = True
     resume = given.pop("resume")
     attachment.options = {name: value for name, value in given.items() if value is not None}
@@ -110,7 +111,7 @@ def _install(driver: Driver) -> None:
         local_training.watch(driver.attachment)
 
     patch_on_import({"torch": open_session, **patches_of_libraries(driver)})
-    children.pass_on_devices()
+    children.pass_on_devices(driver.attachment.dry_run)
 
 
 def _run(program: Callable[[], object], driver: Driver, output: str) -> int:

@@ -8,22 +8,36 @@ from typing import Any
 from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .driver import Driver
+from .library_devices import gpu, show_device
 
 _CHECKPOINT_POSITION = 4  # This is the position of ckpt_path among the arguments of fit.
 
 
 def patch_trainer(driver: Driver, module: Any) -> None:
-    """Gives each new trainer the CPU as its device, and connects it."""
+    """Gives each new trainer one device that needs no driver, and connects it."""
 
     def initialize(original: Callable[..., None], trainer: Any, /, *args: Any, **kwargs: Any) -> None:
         original(trainer, *args, **_on_cpu(kwargs) | {"sync_batchnorm": False})
+        _choose_device(trainer.strategy, kwargs)
         connect(driver, trainer)
 
     wrap(module.Trainer, "__init__", initialize)
 
 
 def patch_fabric(module: Any) -> None:
-    wrap(module.Fabric, "__init__", lambda original, fabric, **kwargs: original(fabric, **_on_cpu(kwargs)))
+    def initialize(original: Callable[..., None], fabric: Any, /, **kwargs: Any) -> None:
+        original(fabric, **_on_cpu(kwargs))
+        _choose_device(fabric.strategy, kwargs)
+
+    wrap(module.Fabric, "__init__", initialize)
+    show_device(module.Fabric)
+
+
+def _choose_device(strategy: Any, arguments: dict[str, Any]) -> None:
+    """Gives the GPU to a strategy for the CPU, unless the script has asked for the CPU."""
+    accelerator = arguments.get("accelerator")
+    if accelerator != "cpu" and type(accelerator).__name__ != "CPUAccelerator":
+        strategy._root_device = gpu()
 
 
 def connect(driver: Driver, trainer: Any) -> None:
@@ -35,6 +49,8 @@ def connect(driver: Driver, trainer: Any) -> None:
         trainer.strategy.precision_plugin = importlib.import_module(f"{package}.plugins").Precision()
     if driver.attachment.dry_run:  # The sanity check's quote would end the script before the training's.
         trainer.num_sanity_val_steps = 0
+    if driver.is_child:
+        return
 
     def fit(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         checkpoint = args[_CHECKPOINT_POSITION] if len(args) > _CHECKPOINT_POSITION else kwargs.get("ckpt_path")

@@ -1,11 +1,12 @@
 """Lets code that was written for a local GPU run with the mesh in that GPU's place.
 
-The user's own files see one CUDA device. Libraries see none, even on a machine that has one, so that they choose the
-CPU, which is the device that the mesh's tensors report. The session itself accepts "cuda" as a tensor's device.
+The user's own files see one CUDA device. Libraries see none, even on a machine that has one, so that they load no driver.
+To them, the GPU's tensors are on a second CPU; see _device/names.py.
 """
 
 import functools
 import inspect
+import itertools
 import math
 import sys
 import time
@@ -16,10 +17,12 @@ from typing import Any
 
 import torch
 import torch._dynamo  # It inspects the real functions when it is imported, which every optimizer causes.
-import torch.utils._device
 
 from .._base.patching import assign, overriding, wrap
 from .._base.source import is_users
+from .._device.generators import GPU_GENERATOR, GpuGenerator
+from .._device.names import GPU, named
+from .._device.tensor import device_of, on_host
 
 # No provider is chosen before the first step, so these describe a typical one.
 _NAME, _MEMORY, _CAPABILITY, _PROCESSORS = "Idlemesh", 24 << 30, (8, 9), 128
@@ -50,6 +53,13 @@ _COUNTERS = (
     "utilization",
 )
 _TYPES = ("BFloat16", "Bool", "Byte", "Char", "Double", "Float", "Half", "Int", "Long", "Short")
+_STATISTICS = (
+    *("active", "active_bytes", "allocated_bytes", "allocation", "inactive_split", "inactive_split_bytes"),
+    *("requested_bytes", "reserved_bytes", "segment"),
+)
+_METRICS = ("allocated", "current", "freed", "peak")
+_EVENT_COUNTS = ("num_alloc_retries", "num_device_alloc", "num_device_free", "num_ooms", "num_sync_all_streams")
+_GPU_STATE = "_gpu_state"
 
 _Generator = torch.Generator
 
@@ -69,6 +79,11 @@ class _Stream:
     def synchronize(self, *_: Any) -> None:
         pass
 
+    def record_event(self, event: "_Event | None" = None) -> "_Event":
+        event = event or _Event()
+        event.record()
+        return event
+
     wait_event = wait_stream = wait = synchronize
 
 
@@ -84,39 +99,68 @@ class _Event(_Stream):
         return 1000 * (end._time - self._time)
 
 
-class _GeneratorType(type(_Generator)):  # type: ignore[misc]
-    def __call__(cls, device: Any = "cpu") -> torch.Generator:
-        return _Generator()
+def _stand_in(original: type, create: Callable[..., Any]) -> type:
+    """Returns a replacement for a class that is written in C, and so has no constructor to patch."""
+
+    class StandIn(type(original)):  # type: ignore[misc]
+        def __call__(cls, *args: Any, **kwargs: Any) -> Any:
+            return create(*args, **kwargs) if cls is replacement else super().__call__(*args, **kwargs)
+
+        def __instancecheck__(cls, x: Any) -> bool:
+            return isinstance(x, original) if cls is replacement else super().__instancecheck__(x)
+
+    replacement: type = StandIn(original.__name__, (original,), {"__module__": "torch"})
+    return replacement
+
+
+class _TensorType(type):
+    """The metaclass of classes such as torch.cuda.FloatTensor."""
+
+    on_cpu: Any
+
+    def __call__(cls, *args: Any, **kwargs: Any) -> Any:
+        kwargs.pop("device", None)
+        return cls.on_cpu(*map(on_host, args), **kwargs).cuda()
 
     def __instancecheck__(cls, x: Any) -> bool:
-        return isinstance(x, _Generator)
+        return isinstance(x, cls.on_cpu) and device_of(x) is GPU
+
+
+def _tensor_type(name: str) -> type:
+    on_cpu = getattr(torch, name)
+    return _TensorType(name, (), {"__module__": "torch.cuda", "on_cpu": on_cpu, "dtype": on_cpu.dtype, "is_cuda": True})
 
 
 def emulate(undo: ExitStack) -> None:
     """Changes PyTorch until undo is closed."""
-    for module in (torch.cuda, torch.accelerator):
+    for module in (torch.cuda, torch.cuda.random, torch.accelerator):
         for name, function in _functions().items():
             if hasattr(module, name):
                 assign(module, name, function, undo)
     assign(torch.backends.mps, "is_available", _returning(False), undo)
     for name in _TYPES:
-        assign(torch.cuda, f"{name}Tensor", getattr(torch, f"{name}Tensor"), undo)
+        assign(torch.cuda, f"{name}Tensor", _tensor_type(f"{name}Tensor"), undo)
+    wrap(torch, "set_default_tensor_type", _set_default_type, undo)
 
     # Libraries derive from these classes, so the classes stay, and only their instances are replaced.
     for kind, stand_in in ((torch.cuda.Event, _Event), (torch.cuda.Stream, _Stream)):
         assign(kind, "__new__", staticmethod(_creating(stand_in)), undo)
     for name in ("__init__", "__enter__", "__exit__"):
         assign(torch.cuda.device, name, _returning(None), undo)
-    assign(torch, "Generator", _GeneratorType("Generator", (_Generator,), {"__module__": "torch"}), undo)
+    assign(torch, "Event", _stand_in(torch.Event, _creating(_Event)), undo)
+    assign(torch, "Stream", _stand_in(torch.Stream, _creating(_Stream)), undo)
+    assign(torch.Tensor, "record_stream", _returning(None), undo)
+
+    assign(torch, "Generator", _stand_in(_Generator, _generator), undo)
+    assign(torch.cuda, "default_generators", (GPU_GENERATOR,), undo)
+    for module in (torch, torch.random):
+        wrap(module, "get_rng_state", _get_both_states, undo)
+        wrap(module, "set_rng_state", _set_both_states, undo)
 
     assign(torch, "compile", _uncompiled, undo)
     wrap(torch.amp.GradScaler, "__init__", _without_scaling, undo)
     wrap(torch.amp.GradScaler, "step", _step_if_finite, undo)
-    for storage_kind in (torch.UntypedStorage, torch.TypedStorage):
-        assign(storage_kind, "cuda", lambda storage, *_, **__: storage, undo)
     wrap(torch.utils.data.DataLoader, "__init__", overriding(pin_memory=False), undo)
-    wrap(torch.utils._device.DeviceContext, "__init__", _default_to_cpu, undo)
-    wrap(torch.serialization, "default_restore_location", _restore_on_cpu, undo)
 
 
 def _functions() -> dict[str, Callable[..., Any]]:
@@ -136,14 +180,20 @@ def _functions() -> dict[str, Callable[..., Any]]:
         "get_device_capability": _returning(_CAPABILITY),
         "get_device_properties": _returning(properties),
         "mem_get_info": _returning((_MEMORY, _MEMORY)),
-        "memory_stats": _creating(dict),
+        "get_memory_info": _returning((_MEMORY, _MEMORY)),
+        "memory_stats": _creating(_memory_statistics),
         "memory_summary": _returning("The tensors are on the mesh."),
         "current_stream": _creating(_Stream),
         "default_stream": _creating(_Stream),
         "stream": _creating(nullcontext),
-        # The device's random numbers follow from the CPU's generator.
-        "get_rng_state": lambda *_, **__: torch.get_rng_state(),
-        "get_rng_state_all": lambda: [torch.get_rng_state()],
+        "is_current_stream_capturing": _returning(False),
+        "manual_seed": _seed_gpu,
+        "manual_seed_all": _seed_gpu,
+        "seed": GPU_GENERATOR.seed,
+        "seed_all": GPU_GENERATOR.seed,
+        "initial_seed": GPU_GENERATOR.initial_seed,
+        "get_rng_state": lambda *_, **__: GPU_GENERATOR.get_state(),
+        "get_rng_state_all": lambda: [GPU_GENERATOR.get_state()],
         "set_rng_state": _set_rng_state,
         "set_rng_state_all": lambda new_states: _set_rng_state(next(iter(new_states), None)),
     }
@@ -161,10 +211,44 @@ def _by_caller(users: Any, libraries: Any) -> Callable[..., Any]:
     return lambda *_, **__: users if is_users(sys._getframe(1).f_code.co_filename) else libraries
 
 
+def _generator(device: Any = "cpu") -> torch.Generator:
+    return GpuGenerator() if named(device) is GPU else _Generator()
+
+
+def _seed_gpu(seed: int) -> None:
+    GPU_GENERATOR.manual_seed(int(seed))
+
+
 def _set_rng_state(new_state: torch.Tensor | None, device: Any = None) -> None:
-    """Sets the CPU's generator in place of CUDA's. It ignores a state that a real GPU has saved."""
-    if new_state is not None and new_state.shape == torch.get_rng_state().shape:
-        torch.set_rng_state(new_state)
+    """Sets the GPU's generator. It ignores a state that a real GPU has saved."""
+    if new_state is not None and new_state.shape == GPU_GENERATOR.get_state().shape:
+        GPU_GENERATOR.set_state(on_host(new_state))
+
+
+def _get_both_states(get: Callable[[], torch.Tensor]) -> torch.Tensor:
+    """Attaches the GPU's state to the CPU's for a library, which sees no GPU whose state it could save itself."""
+    state = get()
+    wrapped = 2  # The caller is beyond this function and the one that wrap has made.
+    if not is_users(sys._getframe(wrapped).f_code.co_filename):
+        vars(state)[_GPU_STATE] = GPU_GENERATOR.get_state()
+    return state
+
+
+def _set_both_states(set_state: Callable[[torch.Tensor], None], new_state: torch.Tensor) -> None:
+    set_state(on_host(new_state))
+    _set_rng_state(getattr(new_state, _GPU_STATE, None))
+
+
+def _memory_statistics() -> dict[str, int]:
+    by_pool = map(".".join, itertools.product(_STATISTICS, ("all", "large_pool", "small_pool"), _METRICS))
+    oversize = map(".".join, itertools.product(("oversize_allocations", "oversize_segments"), _METRICS))
+    return dict.fromkeys(sorted([*by_pool, *oversize, *_EVENT_COUNTS]), 0)
+
+
+def _set_default_type(set_type: Callable[[Any], None], t: Any) -> None:
+    name = t if isinstance(t, str) else f"{t.__module__}.{t.__name__}"
+    set_type(name.replace(".cuda.", "."))
+    torch.set_default_device(GPU if ".cuda." in name else None)
 
 
 def _without_scaling(initialize: Callable[..., None], scaler: Any, /, *args: Any, **kwargs: Any) -> None:
@@ -184,15 +268,3 @@ def _step_if_finite(step: Callable[..., Any], scaler: Any, /, optimizer: Any, *a
 
 def _uncompiled(model: Any = None, **options: Any) -> Any:
     return functools.partial(_uncompiled, **options) if model is None else model
-
-
-def _on_cpu(device: Any) -> Any:
-    return device if str(device) == "meta" else "cpu"
-
-
-def _default_to_cpu(initialize: Callable[..., None], context: Any, device: Any) -> None:
-    initialize(context, _on_cpu(device))
-
-
-def _restore_on_cpu(restore: Callable[..., Any], storage: Any, location: str) -> Any:
-    return restore(storage, _on_cpu(location))

@@ -10,12 +10,13 @@ from typing import Any
 from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .driver import Driver
+from .library_devices import gpu, show_device
 
 _QUANTIZING = ("quantization_config", "load_in_4bit", "load_in_8bit")
 
 
 class Loading:
-    """The patches for transformers and peft that leave out device maps and quantization."""
+    """The patches for transformers and peft that load a model onto one device, without quantization."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -26,16 +27,20 @@ class Loading:
         from . import flash_attention
 
         flash_attention.replace_in(module)
+        show_device(module.ModuleUtilsMixin)
         load = module.PreTrainedModel.from_pretrained.__func__
 
         @functools.wraps(load)
         def load_for_mesh(kind: type, /, *args: Any, **kwargs: Any) -> Any:
-            kwargs.pop("device_map", None)
+            device_map = kwargs.pop("device_map", None)
             is_quantized = self._drop_quantization(kwargs)
-            model = load(kind, *args, **kwargs)
+            loaded = load(kind, *args, **kwargs)
+            model = loaded[0] if isinstance(loaded, tuple) else loaded
             if is_quantized:
-                self._in_int8.add(model[0] if isinstance(model, tuple) else model)
-            return model
+                self._in_int8.add(model)
+            if _names_gpu(device_map) or is_quantized and device_map is None:
+                model.to(gpu())
+            return loaded
 
         module.PreTrainedModel.from_pretrained = classmethod(load_for_mesh)
 
@@ -65,6 +70,11 @@ class Loading:
             return model.requires_grad_(False) if model in self._in_int8 else original(model, *args, **kwargs)
 
         wrap(module, "prepare_model_for_kbit_training", prepare)
+
+
+def _names_gpu(device_map: Any) -> bool:
+    places = device_map.values() if isinstance(device_map, dict) else [device_map]
+    return any(place is not None and str(place) not in ("cpu", "disk", "meta") for place in places)
 
 
 def _quantizes(setting: Any) -> bool:

@@ -7,6 +7,7 @@ from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .._format.precision import INT8_ADVICE
 from .driver import Driver
+from .library_devices import gpu, show_device
 from .substitutes import LIGER_NOTICE, notify_of_optimizer
 
 # These settings change only the speed or the precision of a local GPU.
@@ -32,10 +33,10 @@ def patch_arguments(driver: Driver, module: Any) -> None:
 
     def validate(original: Callable[[Any], None], arguments: Any) -> None:
         _adapt_arguments(driver, arguments)
-        arguments.use_cpu = True
         original(arguments)
 
     wrap(module.TrainingArguments, "__post_init__", validate)
+    show_device(module.TrainingArguments, lambda arguments, device: device if arguments.use_cpu else gpu())
 
 
 def patch_trainer(driver: Driver, module: Any) -> None:
@@ -57,6 +58,8 @@ def connect(driver: Driver, trainer: Any) -> None:
         raise Unsupported(f"the mesh cannot honour quantization_config: {INT8_ADVICE}")
     if trainer.args.world_size > 1 or trainer.args.n_gpu > 1:
         raise Unsupported("the mesh cannot honour several local devices: start one process with use_cpu=True")
+    if driver.is_child:
+        return
 
     def steps_left() -> int:
         return int(trainer.state.max_steps - trainer.state.global_step)

@@ -29,11 +29,11 @@ def attention(
     *,
     scale: float | None = None,
     enable_gqa: bool = False,
-    draws_key: bool = False,
+    generator: torch.Generator | None = None,
 ) -> Any:
     """Replaces scaled_dot_product_attention. Unusual calls become PyTorch's formula, which also reports any errors.
 
-    With draws_key, the generator's state is drawn at once on the host, so that no mask of the dropout ever exists.
+    With a generator, the state of the runner's is drawn from it at once, so that no mask of the dropout ever exists.
     """
     trains_mask = attn_mask is not None and attn_mask.requires_grad
     is_ordinary = 0 <= dropout_p < 1 and scale != 0 and not (is_causal and trains_mask)
@@ -44,11 +44,11 @@ def attention(
         return plain(query, key, value, attn_mask, dropout_p, is_causal, scale=scale, enable_gqa=enable_gqa)[0]
     if query.dim() == 3:
         operands = query[None], key[None], value[None]
-        options: dict[str, Any] = {"scale": scale, "enable_gqa": enable_gqa, "draws_key": draws_key}
+        options: dict[str, Any] = {"scale": scale, "enable_gqa": enable_gqa, "generator": generator}
         return attention(*operands, attn_mask, dropout_p, is_causal, **options)[0]
     noise = None
-    if dropout_p and draws_key:
-        noise = torch.randint(2**32, (_KEY_WORDS,))
+    if dropout_p and generator is not None:
+        noise = torch.randint(2**32, (_KEY_WORDS,), generator=generator)
     elif dropout_p:  # This is the call with which PyTorch draws it.
         noise = query.new_empty(*query.shape[:-1], key.shape[-2], dtype=torch.float32).bernoulli_(1 - dropout_p)
     scale = 1 / math.sqrt(query.shape[-1]) if scale is None else scale

@@ -1,0 +1,43 @@
+"""Runs at the start of each Python interpreter that a script has started, because this folder is on its PYTHONPATH.
+
+That may be any Python, so this file imports the package only when the process imports PyTorch.
+"""
+
+import importlib.machinery
+import importlib.util
+import os
+import sys
+
+_FOLDER = os.path.dirname(os.path.abspath(__file__))
+_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(_FOLDER)))
+_OLDEST_PYTHON = (3, 14)
+
+
+class _Adopter:
+    """A finder of modules that makes the process adopt the script's devices before it imports PyTorch."""
+
+    adopts_devices = True
+
+    def find_spec(self, name: str, *_: object) -> "importlib.machinery.ModuleSpec | None":
+        if name != "torch":
+            return None
+        sys.meta_path.remove(self)
+        if _ROOT not in sys.path:
+            sys.path.append(_ROOT)
+        if importlib.util.find_spec("numpy") is not None:
+            importlib.import_module("idlemesh._frameworks.children").adopt()
+        return importlib.util.find_spec(name)
+
+
+def _run_hidden() -> None:
+    """Runs the sitecustomize that this one hides, if there is one."""
+    sys.path[:] = [entry for entry in sys.path if os.path.abspath(entry) != _FOLDER]
+    spec = importlib.machinery.PathFinder.find_spec("sitecustomize")
+    if spec is not None and spec.loader is not None:
+        sys.modules["sitecustomize"] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules["sitecustomize"])
+
+
+if sys.version_info >= _OLDEST_PYTHON:
+    sys.meta_path.insert(0, _Adopter())
+_run_hidden()
