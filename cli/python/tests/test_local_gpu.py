@@ -68,6 +68,10 @@ model.load_state_dict(safetensors.torch.load_file("model.safetensors", device="c
 torch.save(model.module, "whole.pt")
 loaded = [torch.load("whole.pt", where, weights_only=False).bias for where in (None, "cpu", "cuda")]
 assert [(x.is_cuda, x.device.type) for x in loaded] == [(True, "cuda"), (False, "cpu"), (True, "cuda")]
+lazy, table = torch.nn.LazyLinear(1).cuda(), torch.nn.Embedding(2, 1, sparse=True).cuda()
+assert lazy(torch.ones(2).cuda()).is_cuda and lazy.bias.device.type == "cuda"
+table.weight.grad = torch.ones(2, 1).to_sparse()
+torch.optim.SparseAdam(table.parameters()).step()
 legacy = torch.cuda.FloatTensor([1, 2])
 assert isinstance(legacy, torch.cuda.FloatTensor) and legacy.type() == "torch.cuda.FloatTensor"
 assert legacy.new(3).is_cuda and legacy.new_tensor([1]).is_cuda and not legacy.type(torch.LongTensor).is_cuda

@@ -1,17 +1,19 @@
 """Handles the functions that name a device. It translates the name, and leaves it to PyTorch whether they copy."""
 
+import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import torch
 from torch import Tensor
 
+from .._base.source import is_users
 from .._ops.aten import tensors_in
 from . import hosts
 from .dispatcher import Dispatcher
-from .names import CPU, GPU, is_device, named
+from .names import CPU, CUDA, GPU, is_device, named
 from .staging import Creating
-from .tensor import DeviceTensor, WrapperTensor, as_gradient_of, assign_data, device_of, with_device
+from .tensor import DeviceTensor, WrapperTensor, assign_data, device_of, set_gradient, with_device
 
 _Handler = Callable[[Any, Sequence[Any], dict[str, Any]], Any]
 
@@ -33,6 +35,7 @@ class Moves:
             Tensor.new_tensor: self._new,
             Tensor.data.__set__: lambda _, args, __: assign_data(*args),  # type: ignore[attr-defined]
             Tensor.grad.__set__: _set_gradient,  # type: ignore[union-attr]
+            Tensor.device.__get__: _device,  # type: ignore[attr-defined]
             torch.device: lambda func, args, kwargs: func(*args, **kwargs),
             **dict.fromkeys(_RECURRENT, self._recurrent),
         }
@@ -49,7 +52,7 @@ class Moves:
     def move(self, tensor: Tensor, device: Any, /, *args: Any, **kwargs: Any) -> Tensor:
         """Runs tensor.to for a named device."""
         if not isinstance(tensor, WrapperTensor):
-            if device_of(tensor) is GPU:  # An exporter or a tracer has made it an ordinary tensor.
+            if device_of(tensor) is GPU:  # An exporter has made it an ordinary tensor, or it is of a subclass.
                 return tensor.to(CPU, *args, **kwargs) if device is GPU else tensor.to(device, *args, **kwargs).clone()
             moved: Tensor = self._creating(device, tensor.to, device, *args, **kwargs)
             return moved
@@ -132,5 +135,15 @@ def _device_like(tensor: Tensor) -> torch.device:
 
 def _set_gradient(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
     tensor, gradient = args
-    is_wrapped = isinstance(tensor, WrapperTensor) or isinstance(gradient, WrapperTensor)
-    func(tensor, as_gradient_of(tensor, gradient) if is_wrapped and gradient is not None else gradient)
+    if gradient is not None and (isinstance(tensor, WrapperTensor) or isinstance(gradient, WrapperTensor)):
+        set_gradient(tensor, gradient)
+    else:
+        func(tensor, gradient)
+
+
+def _device(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    """Reports the GPU for an ordinary tensor that is there."""
+    if device_of(args[0]) is CPU:
+        return func(*args)
+    beyond_mode = 2
+    return CUDA if is_users(sys._getframe(beyond_mode).f_code.co_filename) else GPU

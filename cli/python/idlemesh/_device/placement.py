@@ -19,11 +19,11 @@ from .tensor import (
     LostTensor,
     StagedTensor,
     WrapperTensor,
-    as_gradient_of,
     can_swap,
     device_of,
     elements_of,
     replace,
+    set_gradient,
     staged,
     with_device,
 )
@@ -148,8 +148,9 @@ class Placement:
             for parameter in (x for group in optimizer.param_groups for x in group["params"]):
                 if type(parameter) is not DeviceTensor:
                     continue
-                if type(parameter.grad) is torch.Tensor:  # Autograd's own zeros are on the CPU.
-                    parameter.grad = as_gradient_of(parameter, parameter.grad)
+                gradient = parameter.grad
+                if type(gradient) is torch.Tensor and not gradient.is_sparse:  # Autograd's own zeros are on the CPU.
+                    set_gradient(parameter, gradient)
                 state = optimizer.state.get(parameter, {})
                 for name, x in state.items():
                     is_on_host = type(x) in (torch.Tensor, StagedTensor) and name != "step"

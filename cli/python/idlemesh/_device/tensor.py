@@ -17,7 +17,7 @@ from .._base.source import here, is_users
 from .._base.tree import Array
 from .buffers import Owner, Value
 from .memory import note_array
-from .names import CPU, CUDA, GPU, is_asked_by_user, noted_device
+from .names import CPU, CUDA, GPU, is_asked_by_user, note_device, noted_device
 
 # A DeviceTensor reports its device with these objects. Their identity shows that zeros(n, device=x.device) is likely to
 # meet tensors on the mesh.
@@ -377,7 +377,8 @@ def assign_data(tensor: torch.Tensor, data: torch.Tensor) -> None:
         host = data._lend() if isinstance(data, WrapperTensor) else data.data
         if isinstance(tensor, StagedTensor):
             tensor.rebind(host)
-        else:
+        else:  # A subclass, such as a lazy module's parameter, must keep its class.
+            note_device(host.untyped_storage(), device_of(data))
             _set_data(tensor, host)
 
 
@@ -404,17 +405,27 @@ def replace(tensor: torch.Tensor, new: torch.Tensor) -> None:
     tensor.__dict__, new.__dict__ = attributes, tensor.__dict__
     torch._C._swap_tensor_impl(tensor, new)
     if gradient is not None:
-        tensor.grad = as_gradient_of(tensor, gradient.to(tensor.dtype))
+        set_gradient(tensor, gradient.to(tensor.dtype))
     for name, registered in hooks.items():
         if registered and tensor.requires_grad:
             setattr(tensor, name, registered)
 
 
-def as_gradient_of(tensor: torch.Tensor, gradient: torch.Tensor) -> torch.Tensor:
-    """Returns a gradient, or a copy of it if PyTorch would reject its device for a tensor."""
-    device, own = (device_of(x) if isinstance(x, WrapperTensor) else CPU for x in (tensor, gradient))
-    moved: torch.Tensor = gradient if own is device else with_device(gradient.detach().clone(), device)
-    return moved
+def set_gradient(tensor: torch.Tensor, gradient: torch.Tensor) -> None:
+    """Runs tensor.grad = gradient, with a copy of the gradient if PyTorch would reject its device."""
+    with torch._C.DisableTorchFunction():
+        device, own = (device_of(x) if isinstance(x, WrapperTensor) else CPU for x in (tensor, gradient))
+        if own is device:
+            tensor.grad = gradient
+        elif _is_strided(gradient):
+            tensor.grad = with_device(gradient.detach().clone(), device)
+        else:  # A sparse tensor cannot be on the GPU, so its parameter poses as a tensor of the CPU meanwhile.
+            original = tensor.data
+            _set_data(tensor, _make(type(tensor), tensor.shape, dtype=tensor.dtype))
+            try:
+                tensor.grad = gradient
+            finally:
+                _set_data(tensor, original)
 
 
 def _attributes_of(tensor: torch.Tensor) -> dict[str, Any]:
