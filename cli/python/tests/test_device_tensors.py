@@ -448,6 +448,16 @@ def test_random_numbers_follow_the_generator_and_never_repeat(link):
     assert not torch.equal(results[0], results[2]) and 0.8 < drawn[0].std() < 1.2
 
 
+def test_first_step_with_a_ctc_loss_is_compared(link, empty_cache):
+    def script():
+        model = network()
+        scores = model(torch.randn(40, 2, 4)).log_softmax(2)
+        F.ctc_loss(scores, torch.randint(1, 3, (2, 9)), [40, 30], [9, 5]).backward()
+        return model[0].weight.grad
+
+    run_both(script, link)
+
+
 def test_custom_operator_runs_when_it_is_called(link):
     temperature = [1.0]
 

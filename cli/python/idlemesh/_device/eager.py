@@ -2,10 +2,12 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import Any
 
 import torch
 
 from .._capture.recording import arguments, flattened
+from .._ops.aten import aten
 from .buffers import Buffer, Entry, Weight, Zeros
 
 
@@ -38,6 +40,8 @@ def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]
         signature = entry.signature
         operands = [value.within(elements[value.buffer]) for value in entry.operands]
         args, kwargs = arguments(signature.call, operands.__getitem__, entry.scalars.__getitem__)
+        if signature.op is aten._ctc_loss_backward.Tensor:
+            args = _with_ctc_table(*args)
         with seeded(entry.seed):
             results = flattened(signature.op(*args, **kwargs))
         if "empty" in signature.op.__name__:  # The runner fills a new tensor with zeros.
@@ -49,6 +53,12 @@ def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]
             is_missing = result is None or result.numel() != buffer.layout.empty().numel()
             elements[buffer] = buffer.layout.empty().zero_() if is_missing else laid_out(result, buffer)
     return elements
+
+
+def _with_ctc_table(gradient: torch.Tensor, *args: Any) -> list[Any]:
+    """Repeats the forward pass of the CTC loss, whose table the mesh leaves out. PyTorch's kernel would overrun it."""
+    operands, options = args[:4], args[6:]
+    return [gradient, *operands, *aten._ctc_loss.Tensor(*operands, *options), *options]
 
 
 @contextmanager
