@@ -128,7 +128,8 @@ def changes_of_layout_and_complex_numbers(device):
     x, out = torch.arange(6.0).to(device), torch.empty(0, device=device)
     x.resize_(2, 2).unsqueeze_(0)
     torch.add(x, 1, out=out)
-    return list(x.shape), out, torch.view_as_real(torch.complex(x, out).conj() * 1j), x.tensor_split(torch.tensor([1]), 1)
+    rotated = torch.view_as_real(torch.complex(x, out).conj() * 1j)
+    return list(x.shape), out, rotated, x.tensor_split(torch.tensor([1]), 1)
 
 
 @case

@@ -146,7 +146,8 @@ def _callbacks(rng):
 
 
 def _hooks(rng):
-    return "\n" + "".join(_action(rng, rng.choice([HOOKS, HOOKS, BORDER_READS, BORDER_WRITES]), f"hook-{i}") for i in range(rng.randint(0, 2)))
+    kinds = HOOKS, HOOKS, BORDER_READS, BORDER_WRITES
+    return "\n" + "".join(_action(rng, rng.choice(kinds), f"hook-{i}") for i in range(rng.randint(0, 2)))
 
 
 def _action(rng, actions, name):

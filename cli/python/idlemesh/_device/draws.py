@@ -1,7 +1,7 @@
 """Draws random numbers such that a seed gives the same ones wherever a tensor's elements are.
 
-PyTorch draws them on the client, from the generator of the named device. Two kinds would be too large to upload in every
-step, and come from the runner's generator instead: the masks of dropout, and the GPU's samples from a large vocabulary.
+PyTorch draws them on the client, from the generator of the named device. Two kinds would be too large to upload in
+every step, and come from the runner's generator: the masks of dropout, and the GPU's samples from a large vocabulary.
 """
 
 from collections.abc import Callable, Sequence

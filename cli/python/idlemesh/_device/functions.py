@@ -184,7 +184,7 @@ class Functions(TorchFunctionMode):
         return func(*args, **kwargs)
 
     def _uploaded(self, tensor: Tensor) -> Tensor:
-        """Returns a copy on the mesh of a staged tensor, to which gradients flow back. Any other is returned as it is."""
+        """Returns a copy on the mesh of a staged tensor, to which gradients flow back. Any other stays as it is."""
         if type(tensor) is not StagedTensor or not self._dispatcher.has_mesh or not can_move(tensor._elements):
             return tensor
         return self._dispatcher.move(tensor._elements.clone(), GPU).copy_(tensor)

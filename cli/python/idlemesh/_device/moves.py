@@ -35,7 +35,7 @@ class Moves:
             Tensor.new_tensor: self._new,
             Tensor.data.__set__: lambda _, args, __: assign_data(*args),  # type: ignore[attr-defined]
             Tensor.grad.__set__: _set_gradient,  # type: ignore[union-attr]
-            Tensor.device.__get__: _device,  # type: ignore[attr-defined]
+            Tensor.device.__get__: _device,
             torch.device: lambda func, args, kwargs: func(*args, **kwargs),
             **dict.fromkeys(_RECURRENT, self._recurrent),
         }
@@ -62,7 +62,7 @@ class Moves:
         return moved
 
     def _creating(self, target: Any, func: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Calls a function that may create a tensor on a named device. A tracer and an exporter get ordinary tensors."""
+        """Calls a function that may create a tensor on a named device. Tracers and exporters get ordinary ones."""
         if target is not GPU or not self._dispatcher.step.model_depth and hosts.is_tracing():
             return func(*args, **kwargs)
         with Creating():  # type: ignore[no-untyped-call]

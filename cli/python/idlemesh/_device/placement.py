@@ -90,7 +90,7 @@ class Placement:
                         self._move(tensor, [])
 
     def _views_of(self, tensors: Iterable[torch.Tensor]) -> _Views:
-        """Finds the tensors on the storages of some tensors. That walks all objects, if any of the storages is shared."""
+        """Finds the tensors on the storages of some tensors. That walks all objects, if any storage is shared."""
         views: _Views = {_storage(x): [] for x in tensors if is_shared(elements_of(x))}
         if views:
             self._collector.unfreeze()
@@ -167,7 +167,7 @@ class Placement:
 
 
 def _is_movable(tensor: torch.Tensor) -> bool:
-    """Reports whether a tensor's elements are on the client, and could move. NumPy and other processes cannot follow."""
+    """Reports whether a tensor's elements could move to the mesh. NumPy and other processes cannot follow."""
     elements = elements_of(tensor)
     return can_move(elements) and tensor.is_leaf and can_swap(tensor) and not is_held_outside(elements)
 

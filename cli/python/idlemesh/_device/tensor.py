@@ -175,7 +175,7 @@ class WrapperTensor(torch.Tensor):
         return self.detach().clone()
 
     def _clone_with_aliases(self, memo: dict[int, Any]) -> torch.Tensor:
-        """Returns a copy. Tensors that share memory, such as tied weights in a state_dict, share that of their copies."""
+        """Returns a copy. Tensors that share memory, such as tied weights in a state_dict, share their copy."""
         raise NotImplementedError
 
     def _with_attributes(self, duplicate: torch.Tensor) -> torch.Tensor:

@@ -61,7 +61,7 @@ def _spawn(spawn: Callable[..., int], path: Any, arguments: list[Any], descripto
 
 
 def _with_prologue(arguments: list[Any]) -> list[Any]:
-    """Changes a command that starts a worker or the fork server. The resource tracker runs none of the script's code."""
+    """Changes a command that starts a worker or the fork server. The resource tracker runs no code of the script."""
     workers = ("multiprocessing.spawn import", "multiprocessing.forkserver import")
     return [_PROLOGUE + x if isinstance(x, str) and any(text in x for text in workers) else x for x in arguments]
 

@@ -1,7 +1,7 @@
 """Lets code that was written for a local GPU run with the mesh in that GPU's place.
 
-The user's own files see one CUDA device. Libraries see none, even on a machine that has one, so that they load no driver.
-To them, the GPU's tensors are on a second CPU; see _device/names.py.
+The user's own files see one CUDA device. Libraries see none, even on a machine that has one, so that they load no
+driver. To them, the GPU's tensors are on a second CPU; see _device/names.py.
 """
 
 import functools
