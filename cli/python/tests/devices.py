@@ -16,8 +16,8 @@ class SharedLink(Link):
     def close(self, has_succeeded):
         pass
 
-    def end(self):
-        super().close(True)
+    def end(self, has_succeeded=True):
+        super().close(has_succeeded)
 
 
 @contextmanager

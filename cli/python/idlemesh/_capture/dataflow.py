@@ -75,10 +75,10 @@ class Dataflow:
         pairs = ((self._creators.get(number), self._writers.get(self.bases[number])) for number in tensors)
         return [index for pair in pairs for index in pair if index is not None]
 
-    def calls_for(self, tensors: Iterable[int]) -> tuple[int, ...]:
-        """Returns the indices of the calls that give some tensors their final values, in order."""
+    def calls_for(self, tensors: Iterable[int], calls: Iterable[int] = ()) -> tuple[int, ...]:
+        """Returns the indices of the calls that some tensors' final values and some calls need, in order."""
         found: set[int] = set()
-        pending = self._sources(tensors)
+        pending = [*self._sources(tensors), *calls]
         while pending:
             index = pending.pop()
             if index not in found:

@@ -19,6 +19,7 @@ from torch.overrides import TorchFunctionMode
 
 from .._ops.aten import DATA_DEPENDENT, tensors_in
 from .._ops.attention import attention
+from .._ops.checks import one_hot
 from .._ops.cross_entropy import cross_entropy
 from .masked import Selections, call_lazily, is_selection, realized
 from .placeholder import is_number, refuse
@@ -109,9 +110,9 @@ class WhileRecording(OnCPU):
             Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
             F.scaled_dot_product_attention: attention,
             **REPLACEMENTS,
+            F.one_hot: functools.partial(one_hot, checking=recorder.checking),
             # Only the fused path of nn.TransformerEncoder needs a padding mask that is aligned.
             torch._nested_tensor_from_mask_left_aligned: lambda *_: False,
-            Tensor._is_all_true: self._assertion,
         }
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
@@ -186,10 +187,6 @@ class WhileRecording(OnCPU):
             return False
         # Converting to bool first lets all batches with the same truth value share the recording.
         return bool(tensor if self._recorder.is_known(tensor) else tensor.bool())
-
-    def _assertion(self, tensor: Tensor) -> Tensor:
-        """Lets torch._check_tensor_all pass for an unknown condition, as PyTorch's compiler does."""
-        return tensor._is_all_true() if self._recorder.is_known(tensor) else torch.tensor(True)
 
 
 def _on_number(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
@@ -266,7 +263,12 @@ def _lstm_layer(
     return torch.stack(outputs[::order]), h, c
 
 
-REPLACEMENTS: dict[Any, Callable[..., Any]] = {F.cross_entropy: cross_entropy, F.ctc_loss: _ctc_loss, torch.lstm: _lstm}
+REPLACEMENTS: dict[Any, Callable[..., Any]] = {
+    F.cross_entropy: cross_entropy,
+    F.ctc_loss: _ctc_loss,
+    F.one_hot: one_hot,
+    torch.lstm: _lstm,
+}
 """The functions of PyTorch that scripts and traced functions both replace by a form that suits the mesh."""
 
 

@@ -7,8 +7,8 @@ may also read what depends only on known tensors and on the batch; see queries.p
 """
 
 import math
-from collections.abc import Callable, Hashable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, NamedTuple, NoReturn, Protocol
 
 import torch
@@ -18,6 +18,8 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from .._base.errors import Unsupported
 from .._base.source import Location, describe, here
 from .._ops.aten import DATA_DEPENDENT, aten, functional_variant
+from .._ops.checks import check_elements, failure_of_test, has_element_check
+from . import overlap
 from .dataflow import Dataflow, sliced
 from .foreach import call_for_each
 from .placeholder import Layout, Placeholder, Selection, is_stale, layouts_of, mark_stale, refuse, storage_id
@@ -190,6 +192,13 @@ class Recorder(TorchDispatchMode):
             self._bind(tensor, number)
         return number
 
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Marks the calls within the context as a check, which is no part of what the user's code does."""
+        first = len(self.recording.calls)
+        yield
+        self.recording.checks.update(range(first, len(self.recording.calls)))
+
     def finish(self) -> Recording:
         """Ends the recording, and returns it.
 
@@ -320,13 +329,21 @@ class Recorder(TorchDispatchMode):
         if op.__name__.startswith("_foreach_"):
             with self:
                 return call_for_each(op, args, kwargs)
+        if op is aten._is_all_true.default and not self.is_known(args[0]):
+            with self, self.checking():
+                aten._assert_async.msg(args[0].all(), failure_of_test().message)
+                return torch.ones((), dtype=torch.bool)
         if torch.Tag.inplace_view in op.tags:
             return self._restride(op, args, kwargs)
         # Autograd usually decomposes composite operators, but inference mode skips autograd.
         if not torch.is_grad_enabled() and _is_composite(op):
             with self:
                 return op.decompose(*args, **kwargs)
-        return self._call(op, args, kwargs)
+        result = self._call(op, args, kwargs)
+        if has_element_check(op):
+            with self, self.checking():
+                check_elements(op, args, kwargs)
+        return result
 
     def _view_of(self, number: int, layout: Layout, viewed: torch.Tensor) -> torch.Tensor:
         """Returns a view of a numbered tensor, which has elements only if that tensor is known."""
@@ -368,6 +385,9 @@ class Recorder(TorchDispatchMode):
         if signature.needs_elements:
             return self._evaluate(call)
 
+        for i, j in signature.conflicts:
+            if self._bases[operands[i]] == self._bases[operands[j]]:
+                raise RuntimeError(overlap.MESSAGE)
         written = [self._bases[operands[position]] for position in signature.written]
         runs = all(map(self._is_known, operands)) and not any(base in self._names for base in written)
         runs = runs and (signature.is_view or signature.result_elements <= _MAX_KNOWN_ELEMENTS)

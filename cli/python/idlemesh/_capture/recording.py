@@ -95,6 +95,8 @@ class Recording:
     """Where Python first reads a random number."""
     backwards: list[Backward] = field(default_factory=list)
     """The backward passes. They are noted only if the step is to be divided among devices."""
+    checks: set[int] = field(default_factory=set)
+    """The indices of the calls that the recorder has added to check the operands of others."""
     bytes: int = 0
     """The size of all tensors that the calls allocate."""
 

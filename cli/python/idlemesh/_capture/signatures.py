@@ -26,8 +26,10 @@ import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensorMode
 
+from .._ops.checks import check_arguments
 from .._ops.fake_results import fake_results
 from .dataflow import renumbered
+from .overlap import conflicts
 from .placeholder import Layout
 from .recording import (
     BOOL,
@@ -156,10 +158,13 @@ class Signature:
         schema = schema_of(self.op)
         args, kwargs = arguments(call, int, int)
         given = dict(zip(schema.names, args), **kwargs)
-        self.written: list[Any] = written_tensors(self.op, args, kwargs)
+        written: list[Any] = written_tensors(self.op, args, kwargs)
+        self.written = written
         """The positions of the operands that the call changes."""
         self.returned: list[int | None] = [None if name is None else given[name] for name in schema.returned]
         """For each result in the operator's schema, the position of the operand that it is, or None if it is new."""
+        self.conflicts = conflicts(self.op, operands, written)
+        """The pairs of operands for which PyTorch rejects the call if they share their memory."""
         self.generator = given.get("generator")
         self.is_random = schema.is_random
         self.is_view = schema.is_view
@@ -197,7 +202,9 @@ class Signature:
             args, kwargs = arguments(self.call, lambda i: self.operands[i].fake(mode), self._scalars.__getitem__)
             if self.op.__name__.startswith("_grouped_mm."):
                 return _grouped_mm(*args)
-            return fake_results(self.op, args, kwargs)
+            results = fake_results(self.op, args, kwargs)
+            check_arguments(self.op, args, kwargs)
+            return results
 
     def call_on(self, operands: Sequence[int], first_scalar: int) -> Call:
         """Returns the call as a recording stores it, given the numbers of its operands and of its first scalar."""

@@ -17,9 +17,10 @@ from .._capture.scalars import Slots, digest
 from .._capture.state import Variable
 from .._format import onnx
 from .._format.contract import MODEL_FILE
+from .._format.locations import NodeLocations
 from .._format.precision import Q8_0, Precision, is_quantized, quantized
-from .._lower.encode import SEED, Encoded, encode
-from .._ops.aten import live_nodes
+from .._lower.encode import SEED, Encoded, calls_of, encode
+from .._ops.aten import CHECK, Spec, is_integer, live_nodes
 from .replay import graph_inputs
 from .weight_files import TYPE_NAMES, WeightFiles
 
@@ -58,6 +59,7 @@ class Program:
     """The name of one file for all weights. By default, each large one has its own."""
     files: WeightFiles | None = None
     """The user's files, to which the model may refer. Without them, the directory gets all weights."""
+    locations: NodeLocations = field(default_factory=NodeLocations)
     _read: set[str] = field(default_factory=set)
     _written: set[str] = field(default_factory=set)
     _nodes: list[onnx.Node] = field(default_factory=list)  # These nodes precede the variants.
@@ -92,6 +94,9 @@ class Program:
                 rows.append(onnx.node("Gather", [HYPERPARAMETERS, self.constants.number(x.key)], [names[-1]]))
         variant = encode(graph, [*names, HOST_VALUES], prefix, self.constants)
         variant.nodes[:0] = rows
+        for node, call in calls_of(graph):
+            if _may_fail(node) and call < len(recording.locations):
+                self.locations[prefix + node.name] = recording.locations[call]
         return variant
 
     def _input_name(self, x: Input, recording: Recording, prefix: str) -> str:
@@ -223,6 +228,12 @@ class Program:
         path = self.directory / MODEL_FILE
         onnx.save(path, onnx.graph(nodes, outputs, self.types, list(self.constants.tensors.values())))
         return path
+
+
+def _may_fail(node: torch.fx.Node) -> bool:
+    """Reports whether a node is a check, or reads integers, which may be invalid as indices or as divisors."""
+    specs = (x.meta.get("val") for x in node.all_input_nodes)
+    return node.target is CHECK or any(isinstance(spec, Spec) and is_integer(spec.dtype) for spec in specs)
 
 
 def batch_input(index: int, dtype: torch.dtype) -> str:

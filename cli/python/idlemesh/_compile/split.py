@@ -21,6 +21,7 @@ from .._capture.recorder import Recorder
 from .._capture.recording import SCALAR, TENSOR, Backward, Call, Input, Recording, schema_of
 from .._capture.state import State, Variable
 from .._ops.aten import aten
+from .._ops.checks import ASSERTIONS
 
 # The variable in which the ranks add up a parameter's gradient has the parameter's name with this suffix.
 _SUM = " (sum of gradients)"
@@ -223,9 +224,15 @@ class _Splitter:
             )
         return bool(source & _Source.BUFFER)
 
-    def _part(self, results: list[str], assigned: list[str]) -> _Part:
+    def _part(self, results: list[str], assigned: list[str], is_update: bool) -> _Part:
         tensors = [*(self._whole.results[x] for x in results), *(self._whole.assigned[x] for x in assigned)]
-        return _Part(self._flow.calls_for(tensors), tuple(results), tuple(assigned))
+        assertions = (index for index, call in enumerate(self._whole.calls) if call.op in ASSERTIONS)
+        own = [index for index in assertions if self._follows_mean(index) == is_update]
+        return _Part(self._flow.calls_for(tensors, own), tuple(results), tuple(assigned))
+
+    def _follows_mean(self, assertion: int) -> bool:
+        (condition,) = self._flow.reads[assertion]
+        return bool(self._source_of("an assertion", condition) & _Source.MEAN)
 
     def split(self, optimizer_calls: Collection[int]) -> Split:
         """Returns the calls of each rank and those of the update, or refuses a step that cannot be divided so."""
@@ -233,14 +240,14 @@ class _Splitter:
         buffers = dict.fromkeys(filter(self._follows_first, self._variables))
         late = [name for name, x in whole.results.items() if self._source_of(f"the metric {name}", x) & _Source.MEAN]
         optimizers = {index + self._shift for index in optimizer_calls}
-        update = self._part(late, [name for name in self._variables if name not in buffers])
+        update = self._part(late, [name for name in self._variables if name not in buffers], is_update=True)
         read = {x.key: x.number for x in update.of(whole).inputs if x.source == "variable"}
         for name in filter(read.__contains__, buffers):
             readers = (whole.locations[i] for i in update.calls if read[name] in operands_of(whole.calls[i]))
             refuse_division(f"the update needs {name} as it was before the batch", describe(next(readers, ())))
 
         sums = [name + _SUM for name in self._backward.gradients if name + _SUM in read]
-        rank = self._part([name for name in whole.results if name not in late], [*sums, *buffers])
+        rank = self._part([name for name in whole.results if name not in late], [*sums, *buffers], is_update=False)
         for index in sorted(set(rank.calls).intersection(update.calls)):
             if schema_of(whole.calls[index].op).is_random or index in optimizers:
                 reason = "the update and a result of each device share a random number or an optimizer's step"

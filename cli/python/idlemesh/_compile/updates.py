@@ -11,7 +11,7 @@ from torch.fx import Graph, Node
 
 from .._capture.fused_optimizers import ADAMW_STEP, SGD_STEP
 from .._lower.rounding import ROUND, ROUNDS_IN_PLACE
-from .._ops.aten import aten, define
+from .._ops.aten import CHECK, aten, define
 
 _DETACH, _REQUIRE_FINITE = define("Detach"), define("RequireFinite")
 
@@ -84,7 +84,7 @@ def _move_updates_last(graph: Graph, results: Sequence[Node]) -> tuple[list[Node
 
     It returns those updates, and the set of all nodes that it has moved.
     """
-    live = _ancestors(results)
+    live = _ancestors([*results, *graph.find_nodes(op="call_function", target=CHECK)])
     updates = _choose_in_place([node for node in graph.nodes if node in live and node.target in (SGD_STEP, ADAMW_STEP)])
     late = _descendants(graph, updates) & live
     output = graph.find_nodes(op="output")[0]

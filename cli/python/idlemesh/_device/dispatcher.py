@@ -16,6 +16,7 @@ from torch.utils._python_dispatch import _disable_current_modes
 
 from .._base.errors import Error
 from .._base.source import Location, here
+from .._capture import overlap
 from .._capture.foreach import call_for_each
 from .._capture.function import dense_layout
 from .._capture.placeholder import Layout
@@ -23,6 +24,7 @@ from .._capture.recording import flattened, schema_of, written_tensors
 from .._capture.scalars import LARGEST_EXACT_INTEGER, POWERS, formula_of, liftable
 from .._capture.signatures import CallEncoder, SignatureCache
 from .._ops.aten import aten, functional_variant, name_of, tensors_in
+from .._ops.checks import Failure, check_elements, has_element_check
 from .buffers import Buffer, Entry, Owner, Value, Zeros
 from .collector import Collector
 from .eager import seeded
@@ -82,7 +84,7 @@ class Dispatcher:
 
         # Each queued call keeps its source line for error messages, but walking the stack takes as long as the rest of
         # the call. _path is a hash of the calls since the queue was last sent, and a call gets the line that was found
-        # when the same hash first occurred.
+        # when the same hash first occurred. That may be another line, so a call that can fail always gets its own.
         self._path = 0
         self._locations: dict[int, Location] = {}
 
@@ -95,6 +97,8 @@ class Dispatcher:
             handler = self._handlers_by_identity.get(id(op))
             if handler is None:
                 handler = self.handlers.setdefault(op, self._handler_of(op))
+                if has_element_check(op):
+                    handler = functools.partial(_call_and_check, handler)
                 self._handlers_by_identity[id(op)] = handler
             return handler(op, args, kwargs)
 
@@ -185,6 +189,21 @@ class Dispatcher:
         own = 2  # The argument of getrefcount is one more reference.
         return tensor._value.buffer.loan is None and sys.getrefcount(tensor._owner) <= own
 
+    def require(self, condition: torch.Tensor, failure: Failure) -> None:
+        """Raises a failure at the next wait, unless all elements of a condition are true."""
+        with torch._C.DisableTorchFunction():
+            outcome = aten.all.default(condition)
+            if not isinstance(outcome, DeviceTensor):
+                if not outcome:
+                    raise failure.kind(failure.message)
+                return
+        checks = self._executor.checks
+        checks.add(outcome._value.buffer, outcome._owner, failure)
+        if checks.is_full or outcome._value.buffer.mirror is not None:
+            self.read(outcome)
+            with self.outside_script():
+                checks.report()
+
     def is_stored(self, tensor: DeviceTensor) -> bool:
         """Reports whether an earlier graph has computed a tensor."""
         return self._executor.is_stored(tensor._value.buffer)
@@ -253,6 +272,7 @@ class Dispatcher:
         else:
             self._executor.read(buffers)
         self._note_if_sent()
+        self._executor.report_checks()
 
     def _settle_loan(self, buffer: Buffer) -> None:
         """Copies the script's writes from a buffer's loan to its mirror.
@@ -426,13 +446,16 @@ class Dispatcher:
                 device = GPU
             if not buffer.is_used:
                 self._note_first_use(buffer)
+        for i, j in signature.conflicts:
+            if operands[i].buffer is operands[j].buffer:
+                raise RuntimeError(overlap.MESSAGE)
         for position in signature.written:
             buffer = operands[position].buffer
             buffer.mirror = None
             buffer.is_written = True
 
         path = self._path = hash((self._path, signature.form))
-        location = self._locations.get(path)
+        location = here() if signature.may_fail else self._locations.get(path)
         if location is None:
             if len(self._locations) == _MAX_LOCATIONS:
                 self._locations.clear()
@@ -607,6 +630,13 @@ def _as_dense(tensor: torch.Tensor) -> torch.Tensor | None:
 def _device_among(tensors: Any) -> torch.device:
     """Returns the named device of a call's results, which is the GPU if any of its operands on the mesh is there."""
     return GPU if any(isinstance(x, DeviceTensor) and x._value.buffer.device is GPU for x in tensors) else CPU
+
+
+def _call_and_check(handler: Handler, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    result = handler(op, args, kwargs)
+    with torch._C.DisableTorchFunction():
+        check_elements(op, args, kwargs)
+    return result
 
 
 def _views_of(signature: DeviceSignature, tensor: DeviceTensor) -> Any:

@@ -85,22 +85,18 @@ def _host_like(tensor: Tensor) -> Tensor:
 
 
 # Each of these formulas consumes the same random numbers as PyTorch's kernel for the CPU. It returns None for arguments
-# that it leaves to that kernel.
+# that it leaves to that kernel. The dispatcher checks the operands' elements.
 
 
 def _bernoulli(probabilities: Tensor, generator: torch.Generator | None) -> Tensor | None:
     if not probabilities.is_contiguous():
         return None
-    aten._assert_async.msg(((probabilities >= 0) & (probabilities <= 1)).all(), "expected a probability in [0, 1]")
     return (probabilities > torch.rand(probabilities.shape, generator=generator)).float()
 
 
 def _multinomial(weights: Tensor, count: int, replacement: bool, generator: torch.Generator | None) -> Tensor | None:
     if weights.dim() not in (1, 2) or not 0 < count <= weights.shape[-1] or replacement and count > 1:
         return None
-    is_valid = ((weights >= 0) & (weights < torch.inf)).all()
-    aten._assert_async.msg(is_valid, "probability tensor contains either `inf`, `nan` or element < 0")
-    aten._assert_async.msg((weights.sum(-1) > 0).all(), "invalid multinomial distribution (sum of probabilities <= 0)")
     scores = weights / torch.empty_like(_host_like(weights)).exponential_(generator=generator)
     return scores.argmax(-1, keepdim=True) if count == 1 else scores.topk(count).indices
 
@@ -112,7 +108,6 @@ def _normal(mean: Tensor | float, std: Tensor | float, generator: torch.Generato
     noise = torch.empty(torch.broadcast_shapes(*(x.shape for x in operands)))
     if not isinstance(std, Tensor):
         return noise.normal_(0, std, generator=generator) + mean
-    aten._assert_async.msg((std >= 0).all(), "normal expects all elements of std >= 0.0")
     return noise.normal_(generator=generator) * std + mean
 
 

@@ -14,6 +14,7 @@ from .._capture.fused_optimizers import ADAMW_STEP
 from .._ops.aten import aten, name_of
 from .._remote.link import RunFailed
 from .buffers import Buffer, Entry, Weight, Zeros
+from .checks import Checks
 from .checksums import Checksum
 from .eager import evaluate, laid_out, pending_elements
 from .graphs import Compiled, Graphs, Refused
@@ -74,6 +75,7 @@ class Executor:
     def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics) -> None:
         self.entries: list[Entry] = []
         self.step = Step()
+        self.checks = Checks()
         self._outbox = outbox
         self._graphs = graphs
         self._statistics = statistics
@@ -107,14 +109,22 @@ class Executor:
                 self._send_queue()
 
     def finish(self) -> None:
-        """Waits until the device has run everything."""
+        """Waits until the device has run everything, and raises the failure of a check."""
         with self._failing_for_good():
             self._send_queue()
             self._outbox.finish()
+        self.read(self.checks.unknown())
+        self.checks.report()
+
+    def report_checks(self) -> None:
+        """Raises the failure of a check that a read has revealed, unless the script is handling an exception."""
+        if not self.step.is_interrupted:
+            self.checks.report()
 
     def abandon(self) -> None:
         """Drops the unfinished step after the script has failed."""
         boundary = self.step.boundary
+        self.checks.clear()
         del self.entries[0 if boundary is None else boundary.entries :]
 
     def close(self) -> None:
@@ -125,8 +135,8 @@ class Executor:
         """Gives buffers their mirrors, with at most one round trip.
 
         In order of preference, it computes them on the client, downloads them without running the queue, computes them
-        in a preview, or runs the whole queue first. It also fetches small tensors that the script is likely to read
-        next.
+        in a preview, or runs the whole queue first. It also fetches the outcomes of checks, and small tensors that
+        the script is likely to read next.
         """
         self._read(buffers, is_before_backward=self.step.phase is Phase.FORWARD)
 
@@ -137,14 +147,17 @@ class Executor:
         changed = changed_buffers(self.entries)
         missing = [buffer for buffer in missing if not self._compute_here(buffer, changed)]
         if not missing:
+            for outcome in changed.intersection(self.checks.unknown()):  # The values may come from invalid operands.
+                self._compute_here(outcome, changed)
             return
         is_provisional = self.step.is_interrupted
+        outcomes = [] if is_provisional else self.checks.unknown()
         with self._failing_for_good():
             if is_provisional:
                 self._send_step(frees=False)
                 changed = changed_buffers(self.entries)
-            if changed.isdisjoint(missing):
-                self._fetch(missing, self._ahead_of(missing[0], changed), changed, is_provisional)
+            if changed.isdisjoint([*missing, *outcomes]):
+                self._fetch([*missing, *outcomes], self._ahead_of(missing[0], changed), changed, is_provisional)
                 return
             live = {buffer for buffer in changed if buffer.owner() is not None}
             created = (value.buffer for entry in self.entries for value in entry.results)
@@ -157,7 +170,7 @@ class Executor:
             self._send_step()
             self._run_rest()
             ahead = [buffer for buffer in tiny if _elements(buffer) == 1 or is_before_backward]
-            self._fetch(missing, ahead, set(), is_provisional=False)
+            self._fetch([*missing, *outcomes], ahead, set(), is_provisional=False)
 
     def read_before_write(self, buffers: Sequence[Buffer]) -> None:
         """Gives buffers their mirrors, and runs the queued calls that may read them, before the client changes them."""
@@ -171,14 +184,18 @@ class Executor:
     def recording(self, refusal: Exception) -> Iterator[list[Entry]]:
         """Yields a list that gets the calls which are made within the context, and takes those calls out of the queue.
 
-        Anything that needs the device meanwhile raises the given exception.
+        Anything that needs the device meanwhile raises the given exception, and so does a check.
         """
         recorded: list[Entry] = []
         start, failure = len(self.entries), self._failure
+        checks = len(self.checks)
         self._failure = failure or refusal
         try:
             yield recorded
+            if len(self.checks) > checks:
+                raise refusal
         finally:
+            self.checks.keep_first(checks)
             self._failure = failure
             recorded += self.entries[start:]
             del self.entries[start:]

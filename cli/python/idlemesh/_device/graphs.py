@@ -23,8 +23,7 @@ from .._compile.updates import order_unchecked
 from .._dynamic_shapes.formulas import Point
 from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
-from .._lower.encode import SEED, Encoded
-from .._lower.functional import CALL
+from .._lower.encode import SEED, Encoded, calls_of
 from .lengths import MAX_EXAMPLES, Box, Example, Pattern, find_pattern
 from .segment import Segment
 
@@ -118,7 +117,8 @@ class Graphs:
             cached.exact = {key: other for key, other in cached.exact.items() if other is not graph}
 
     def _graphs_of(self, segment: Segment) -> _FormGraphs:
-        form = segment.form
+        # The service names only the graph and the node of a failure, so calls on other lines need a graph of their own.
+        form = segment.form, segment.fallible_locations
         cached = self._forms.pop(form, None)
         if cached is None:
             values = HostValues(segment.recording())
@@ -251,10 +251,7 @@ class _Encoder:
 
         Each random call gets a seed of its own, so that its numbers do not depend on the rest of the graph.
         """
-        calls: dict[str, int] = {}
-        call = 0
-        for fx_node in lowered.graph.nodes:  # A node that a rewrite has added belongs to the call before it.
-            call = calls[fx_node.name] = call if fx_node.meta.get(CALL) is None else fx_node.meta[CALL]
+        calls = {self.program.prefix + node.name: call for node, call in calls_of(lowered)}
         self.locations = {name: self._recording.locations[call] for name, call in calls.items()}
 
         encoded = self.program.encode(lowered, self._recording, self._slots, self._names)

@@ -11,6 +11,7 @@ from torch.optim.adam import _single_tensor_adam
 from .._capture.fused_optimizers import ADAMW_STEP, ROW_LENGTH, adamw_hyperparameters
 from .._capture.placeholder import Layout
 from .._ops.aten import aten, bind
+from .._ops.checks import ASSERTIONS, failure_of_assertion, failure_of_test
 from .buffers import Buffer, Zeros
 from .dispatcher import Dispatcher
 from .tensor import DeviceTensor
@@ -26,11 +27,23 @@ class Operators:
         self._dispatcher = dispatcher
         dispatcher.handlers |= dict.fromkeys((aten.index.Tensor, *_PUTS), self._index)
         dispatcher.handlers |= {getattr(op, name): self._adam for op in _ADAMS for name in ("default", "tensor_lr")}
-        dispatcher.handlers[aten._is_all_true.default] = lambda _, args, __: aten.all.default(args[0])
+        dispatcher.handlers |= dict.fromkeys(ASSERTIONS, self._assert)
+        dispatcher.handlers[aten._is_all_true.default] = self._is_all_true
         dispatcher.handlers[aten._is_any_true.default] = lambda _, args, __: aten.any.default(args[0])
         dispatcher.handlers[aten.masked_select.default] = self._masked_select
         dispatcher.handlers[aten.native_layer_norm.default] = self._layer_norm
         dispatcher.handlers[aten.native_layer_norm_backward.default] = self._layer_norm_backward
+
+    def _assert(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
+        if args[0].numel() == 1:
+            self._dispatcher.require(args[0], failure_of_assertion(args))
+        else:
+            self._dispatcher.run_on_client(op, args, kwargs, None)  # PyTorch raises its error.
+
+    def _is_all_true(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> torch.Tensor:
+        self._dispatcher.require(args[0], failure_of_test())
+        with self._dispatcher.outside_script():
+            return torch.tensor(True)
 
     def _index(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Indexes with a boolean mask, whose result has a shape that depends on the mask's elements.

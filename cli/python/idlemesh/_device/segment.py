@@ -64,6 +64,7 @@ class _Structure:
         numbering = _Numbering()
         for position, entry in enumerate(compress(entries, self.is_needed)):
             numbering.add(position, entry)
+        self.may_fail = [entry.signature.may_fail for entry in compress(entries, self.is_needed)]
         outputs = sorted(wanted, key=numbering.roots.__getitem__)
         self.steps = numbering.steps
         self.positions = numbering.positions
@@ -173,6 +174,8 @@ class Segment:
 
         A view has the index of the first entry that reads it.
         """
+        self.fallible_locations = tuple(entry.location for entry in compress(self.entries, structure.may_fail))
+        """The source lines of the calls that invalid elements can make fail."""
         self.form = structure.form
         """A value that is equal for segments that differ only in their integers, such as their sizes."""
         self.integers: Array = structure.integers

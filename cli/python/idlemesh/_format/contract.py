@@ -89,6 +89,7 @@ SCHEMAS = {
     "SGDStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor? state, bool in_place) -> (Tensor, Tensor)",
     "AdamWStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)",
     "WriteSlice": "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor",
+    "Check": "(Tensor failed, int index, str message) -> Tensor",
     "Detach": "(Tensor self) -> Tensor",
     "RequireFinite": "(Tensor self, Tensor[] checked, int memory) -> Tensor",
 }

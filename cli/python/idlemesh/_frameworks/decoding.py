@@ -111,7 +111,7 @@ class _Loop:
             done = end
             if done < count and self._request.end_tokens and on_host(self._state.finished).all():
                 break
-        tokens = on_host(self._state.tokens)[:, : start + done].long()
+        tokens = on_host(self._state.tokens)[:, : start + done]
         return self._request.trimmed(tokens)
 
     def _step(self, number: int) -> Step:

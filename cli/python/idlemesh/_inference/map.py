@@ -21,6 +21,7 @@ from .._base.options import JobOptions
 from .._base.tree import Array, is_pipeline, is_sentence_encoder, is_task_pipeline, is_tensor
 from .._base.versions import check_torch
 from .._client.jobs import Job, Quote, quote, submit
+from .._format.locations import NodeLocations
 from .._format.onnx import input_names, sources_in
 from .._format.precision import Precision, runner_arguments
 from .._format.samples import Samples, outputs_of
@@ -53,6 +54,7 @@ class _ONNXModel:
     def __init__(self, path: Path) -> None:
         self._path, self._inputs = path, input_names(path)
         self._largest_output = 0
+        self.locations = NodeLocations()
 
     def prepare(self, batch: Any) -> PreparedBatch:
         if not isinstance(batch, Mapping):
@@ -87,7 +89,12 @@ class _Part:
     hints: list[Any]
 
     def quote(self, arguments: Sequence[str], options: Mapping[str, Any]) -> Quote:
-        return quote(self.file, arguments, inputs=self.inputs, shards=self.shards, **options)
+        with self.model.locations.explaining():
+            return quote(self.file, arguments, inputs=self.inputs, shards=self.shards, **options)
+
+    def submit(self, arguments: Sequence[str], options: Mapping[str, Any]) -> Job:
+        with self.model.locations.explaining():
+            return submit(self.file, arguments, inputs=self.inputs, shards=self.shards, **options)
 
 
 def _average(whole: Quote, count: int, **unit: Any) -> Quote:
@@ -145,6 +152,7 @@ def _results(job: Job, part: _Part, directory: Path, progress: bool) -> Iterator
         job.download(directory)
     except JobFailed as e:
         failure = e
+        part.model.locations.explain(failure)
         with suppress(Error):
             job.download(directory, latest=True)
     expected = None
@@ -209,7 +217,7 @@ class Results(Iterator[Any]):
         arguments = runner_arguments(precision)
 
         def start(part: _Part) -> Job:  # A reference to self would make a cycle, which delays the cancellation.
-            jobs.append(submit(part.file, arguments, inputs=part.inputs, shards=part.shards, **options))
+            jobs.append(part.submit(arguments, options))
             return jobs[-1]
 
         self.jobs = jobs

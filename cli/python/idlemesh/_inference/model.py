@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from .._base.tree import Array
+from .._format.locations import NodeLocations
 
 
 class PreparedBatch(NamedTuple):
@@ -20,6 +21,8 @@ class PreparedBatch(NamedTuple):
 
 class Model(Protocol):
     """Converts between a user's objects and a job's files."""
+
+    locations: NodeLocations
 
     def prepare(self, batch: Any) -> PreparedBatch:
         """Turns a batch into the inputs of a sample, and adds the graphs that it needs to the model."""

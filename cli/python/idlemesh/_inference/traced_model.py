@@ -60,6 +60,7 @@ class TracedModel:
         self._state = State({"": model})
         self._tracer, self._weights = Tracer(self._state), Weights(trace_every_step)
         self._program = Program(directory, self._weights.variables, precision, files=WeightFiles(model.modules))
+        self.locations = self._program.locations
         self._traces = ModuleTraces[_Result]("the module", self._state, trace_every_step)
         self._by_graph: dict[Hashable, _Result] = {}
         self._last = Recording()

@@ -2,7 +2,7 @@
 
 import itertools
 import operator
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +13,7 @@ from .._base.tree import to_numpy
 from .._capture.scalars import digest
 from .._format import onnx
 from .._ops.aten import Spec, arguments, inputs_of, live_nodes, name_of
+from .functional import CALL
 from .fusion import Program, fuse, operands_of
 
 SEED = "seed"  # This input has the job's seed and the step.
@@ -84,14 +85,14 @@ class _Encoder:
             used = {user.args[1] for user in node.users if user in self.live}
             outputs = [f"{name}.{i}" if i in used else "" for i in range(len(node.meta["val"]))]
         attributes["args"] = [arg for arg, _ in inputs]
-        self.out.nodes.append(onnx.node(name_of(op), [value for _, value in inputs], outputs, node.name, **attributes))
+        self.out.nodes.append(onnx.node(name_of(op), [value for _, value in inputs], outputs, name, **attributes))
 
     def expression(self, node: Node, program: Program) -> None:
         operands = operands_of(program)
         words = [f"x{operands.index(x)}" if isinstance(x, Node) else str(x) for x in program]
         inputs = [self.names[operand] for operand in operands]
-        self.names[node] = self.prefix + node.name
-        self.out.nodes.append(onnx.node("idlemesh.Expression", inputs, [self.names[node]], node.name, program=words))
+        name = self.names[node] = self.prefix + node.name
+        self.out.nodes.append(onnx.node("idlemesh.Expression", inputs, [name], name, program=words))
 
     def operand(self, value: Any, real: bool) -> str:
         if value is None or isinstance(value, Node):
@@ -99,6 +100,15 @@ class _Encoder:
         return self.constants.number(float(value) if real else value)
 
 
+def calls_of(graph: GraphModule) -> Iterator[tuple[Node, int]]:
+    """Yields each node with the index of its recorded call. One that a rewrite has added belongs to the call before."""
+    call = 0
+    for node in graph.graph.nodes:
+        if node.meta.get(CALL) is not None:
+            call = node.meta[CALL]
+        yield node, call
+
+
 def encode(graph: GraphModule, inputs: Sequence[str], prefix: str, constants: onnx.Initializers) -> Encoded:
-    """Encodes a graph whose inputs have the given names. The names of its own values start with the prefix."""
+    """Encodes a graph whose inputs have the given names. The names of its nodes and values start with the prefix."""
     return _Encoder(graph, prefix, constants).encode(inputs)

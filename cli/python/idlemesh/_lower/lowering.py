@@ -28,8 +28,10 @@ from .._ops.aten import (
     tensors_in,
     written_arguments,
 )
+from .._ops.checks import ASSERTIONS, failure_of_assertion
 from .._ops.fake_results import FakeResults
 from . import decompositions
+from .assertions import Assertion
 from .functional import VIEWS, Builder, Memory, Value, root, view
 
 REFUSAL = "refusal"  # Under this key, a node's meta has the number of the call that the runner cannot run.
@@ -61,6 +63,7 @@ class Lowering(TorchDispatchMode):
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.builder = Builder()
         self.constants: dict[str, torch.Tensor] = {}  # The keys are the targets of the constants' nodes.
+        self.assertions: list[Assertion] = []
         self._refused_call = refused_call
         self._captured: dict[int, torch.Tensor] = {}  # This maps the ID of each constant to its fake tensor.
         self._known: dict[Memory, list[FakeTensor]] = {}  # The fake mode lets Python read the values of these tensors.
@@ -166,6 +169,10 @@ class Lowering(TorchDispatchMode):
         if name in VIEWS:
             result = op(*args, **kwargs)
             return self._attach(result, view(self.value(args[0]), op, args, kwargs, result))
+        if op in ASSERTIONS:
+            message = failure_of_assertion(args).message
+            self.assertions.append(Assertion(self._nodes(args[0]), message, self.builder.call))
+            return None
         if rewrite := decompositions.rewrite(op):
             results = self._decompose(op, rewrite, args, kwargs)
             if results is not NotImplemented:

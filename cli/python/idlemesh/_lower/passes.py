@@ -12,6 +12,7 @@ from torch.utils._python_dispatch import _get_current_dispatch_mode
 from .._base.errors import Unsupported
 from .._capture.recording import Call
 from .._ops.aten import live_nodes
+from .assertions import add_checks
 from .layers import rewrite_layers
 from .lowering import REFUSAL, Lowering
 from .rewrites import rewrite
@@ -26,6 +27,7 @@ def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: i
         with lowering:
             results = function(*inputs)
         outputs = [None if result is None else builder.read(lowering.value(result)) for result in results]
+    add_checks(builder, lowering.assertions)
     builder.graph.output(outputs)
     builder.call = None
     return lowering

@@ -60,9 +60,16 @@ def define(name: str, *tags: torch.Tag) -> Any:
     return getattr(torch.ops.idlemesh, name).default
 
 
+CHECK = define("Check")
+
+
 def is_native(op: Any) -> bool:
     """Reports whether the runner has an operator."""
     return op.namespace == "idlemesh" or name_of(op) in runner_operators()
+
+
+def is_integer(dtype: torch.dtype) -> bool:
+    return not dtype.is_floating_point and not dtype.is_complex and dtype is not torch.bool
 
 
 def is_transformed() -> bool:
@@ -184,9 +191,9 @@ def inputs_of(node: Node) -> list[Node]:
 
 
 def live_nodes(graph: torch.fx.Graph) -> set[Node]:
-    """Returns the nodes on which a result depends."""
+    """Returns the nodes on which a result or a check depends."""
     live: set[Node] = set()
     for node in reversed(graph.nodes):
-        if node in live or node.op == "output":
+        if node in live or node.op == "output" or node.target is CHECK:
             live.update([node], inputs_of(node))
     return live

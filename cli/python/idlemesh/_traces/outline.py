@@ -27,7 +27,7 @@ class Outline:
         """A checksum of each call, which is the same in every process."""
         self.locations: list[Location] = []
         for index, call in enumerate(recording.calls):
-            if index in omitted:
+            if index in omitted or index in recording.checks:
                 continue
             args, kwargs = arguments(call, name, recording.scalars.__getitem__)
             kwargs.pop("generator", None)

@@ -37,6 +37,7 @@ from .._dynamic_shapes.formulas import Point
 from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
 from .._format.contract import DIVISION_FILE, METRIC_NAMES_OUTPUT, METRICS_OUTPUT, MODEL_FILE, Division
+from .._format.locations import NodeLocations
 from .._format.precision import Precision
 from .._format.table import SampleTable
 from .._format.tensors import output_names
@@ -57,6 +58,7 @@ class TrainingJob:
     def __init__(self, devices: int, precision: Precision, checks_gradients: bool) -> None:
         """With checks_gradients, a batch fails as soon as it makes a sum of gradients NaN, and not at its update."""
         self._checks_gradients = checks_gradients
+        self.locations = NodeLocations()
         self._temporary = tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True)
         directory = Path(self._temporary.name)
         self.samples = SampleTable(directory)
@@ -101,6 +103,7 @@ class TrainingJob:
         self._tensors = [WHOLE + name for name in tensors]
         self._variables = steps.state.variables
         self._program = Program(self.model.parent, self._variables, self._precision, types=self.samples.types)
+        self._program.locations = self.locations
         self._program.files = WeightFiles.of(steps.state)
         gradients = {name for name in steps.state.view.tensors if self._variables[name].is_gradient}
         self._pending = gradients - steps.checks.discarded if is_last else gradients

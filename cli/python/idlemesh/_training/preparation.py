@@ -27,6 +27,7 @@ from .._checkpoint.checkpoint import (
 from .._checkpoint.generators import TORCH, Generators, checksum_of
 from .._checkpoint.journal import JOURNAL
 from .._format.kept import Plan, decide
+from .._format.locations import NodeLocations
 from .epochs import Loop, OtherData, Schedule
 from .job_files import TrainingJob
 from .resume import Elements, Start
@@ -61,6 +62,8 @@ class Preparation:
         """The metrics of the run's samples before the next job."""
         self.kept: dict[str, Place] = {}
         """The checkpoints that the run's earlier jobs have kept."""
+        self.locations = NodeLocations()
+        """The source lines of the newest job's nodes."""
         self.spans: list[Span] = []
         # These are the variables after the earlier jobs.
         self._carried: Mapping[str, Callable[[], Elements] | StateFile] | None = None

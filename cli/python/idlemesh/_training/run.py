@@ -14,6 +14,7 @@ from .._checkpoint.keep import checkpoint_name
 from .._client import meshctl
 from .._client.jobs import Job, JobStatus, PathLike, Quote
 from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of, status_of_run
+from .._format.locations import NodeLocations
 from .._format.metrics import VALIDATION_PREFIX, by_name, steps_of
 from .._format.tensors import SampleTensor
 
@@ -120,10 +121,12 @@ class Run(Job):
         self._restore_schedule: Callable[[], None] | None = None
         self._has_parts = True  # Another process cannot know.
         self._stream: Stream | None = None
+        self._locations = NodeLocations()  # Only the process that has submitted the run has them.
         self._ended_as: str | None = None  # This is "stopped" or "cancelled" if this process has ended a streamed run.
 
     def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | {"_objects": {}}  # These may be functions, which pickle refuses.
+        # The objects may be functions, which pickle refuses, and the locations are those of this process.
+        return vars(self) | {"_objects": {}, "_locations": NodeLocations()}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(vars(Run("")) | state)  # A pickle of an earlier release lacks some attributes.
@@ -264,6 +267,7 @@ class Run(Job):
                 self._restore_schedule()
             if not isinstance(e, JobFailed):
                 raise
+            self._locations.explain(e)
             advice = (
                 "run.load() gives the state and the metrics up to the last step that was saved, and the same call "
                 f"with resume={self.id!r} goes on from there"

@@ -66,6 +66,7 @@ def _connect(run: Run, preparation: Preparation) -> None:
     loop, steps = preparation.loop, preparation.schedule.steps
     run.compared = "train" in steps.compared
     run._roots, run._objects = loop.roots, steps.journal.objects
+    run._locations = preparation.locations
     run._holds_back = loop.validation is not None or loop.divides_step
 
 

@@ -66,12 +66,18 @@ def submit_job(preparation: Preparation, job: TrainingJob, labels: Mapping[str, 
     loop = preparation.loop
     resumes = {RESUMES_LABEL: preparation.resumed_job} if preparation.resumed_job else {}
     overrides["label"] = {**labels, **labels_of(loop.options), **job.labels, **resumes}
-    return submit(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, overrides)).id
+    with job.locations.explaining():
+        submitted = submit(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, overrides))
+    preparation.locations.clear()
+    preparation.locations.update(job.locations)
+    return submitted.id
 
 
 def quote_job(loop: Loop, job: TrainingJob) -> Quote:
     """Quotes a job that has been saved. The quote meters it on this machine, which no time limit may cut short."""
-    quoted = quote(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, {"timeout": None}))
+    options = _options(loop, {"timeout": None})
+    with job.locations.explaining():
+        quoted = quote(job.model, runner_arguments(loop.precision), inputs=job.inputs, **options)
     if not loop.stream:
         quoted = replace(quoted, refusal=_suggest_stream(quoted))
     return _unless_refused(loop, quoted)

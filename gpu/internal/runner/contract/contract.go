@@ -122,6 +122,8 @@ func Operators() []Operator {
 		{"AdamWStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)"},
 		// WriteSlice overwrites a variable with source, from the position start of the axis dim on, and returns it.
 		{"WriteSlice", "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor"},
+		// Check fails the run with a message if an element of failed is true. It runs even if nothing reads its result.
+		{"Check", "(Tensor failed, int index, str message) -> Tensor"},
 		{"Detach", "(Tensor self) -> Tensor"},
 		{"RequireFinite", "(Tensor self, Tensor[] checked, int memory) -> Tensor"},
 	}

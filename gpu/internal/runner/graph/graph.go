@@ -30,6 +30,9 @@ type Node struct {
 	Activation uint16   // kernel flag of an activation that was fused into the node
 }
 
+// CheckOp is the operator whose nodes must run even if nothing reads their results.
+const CheckOp = "idlemesh.Check"
+
 // Input returns input i, or zero if it is omitted.
 func (n *Node) Input(i int) Var {
 	if i < len(n.In) {
@@ -92,7 +95,7 @@ func (g *Graph) Prune(vars int) (pruned *Graph, uses []int32) {
 	}
 	pruned = &Graph{Inputs: g.Inputs, Outputs: g.Outputs}
 	for _, n := range slices.Backward(g.Nodes) {
-		if slices.ContainsFunc(n.Out, func(v Var) bool { return v != 0 && uses[v] > 0 }) {
+		if n.Op == CheckOp || slices.ContainsFunc(n.Out, func(v Var) bool { return v != 0 && uses[v] > 0 }) {
 			pruned.Nodes = append(pruned.Nodes, n)
 			for _, v := range n.Reads() {
 				uses[v]++

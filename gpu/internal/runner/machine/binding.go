@@ -29,7 +29,6 @@ type binding struct {
 	keys      []key
 	frozen    []int // the serials in the signature
 	outputs   []boundOutput
-	nodes     []string // the name of the graph node that recorded each step, for errors
 }
 
 // A key holds the elements of a host input on which the commands of a plan depend, such as a length.
@@ -318,7 +317,7 @@ func (s *Store) replay(p *plan, inputs []*Resident) (outputs []*Resident, ok boo
 	}
 	outputs = s.place(p.binding, inputs)
 	for i, step := range p.steps {
-		m.CurrentNode = p.binding.nodes[i]
+		m.CurrentNode = p.nodes[i]
 		step()
 		if p.diverged {
 			s.abandon(p, outputs)

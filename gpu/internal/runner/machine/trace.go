@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/kernel"
 )
@@ -18,6 +19,7 @@ const (
 type plan struct {
 	inputs    []*Value
 	steps     []func()
+	nodes     []string   // the name of the graph node that recorded each step, for errors
 	variables []*storage // their host copies are dropped after each run
 	results   []*array.Array
 	bytes     int
@@ -35,9 +37,7 @@ func (m *Machine) step(bytes int, do func()) {
 func (m *Machine) record(bytes int, do func()) {
 	if p := m.plan; p != nil {
 		p.steps = append(p.steps, do)
-		if p.binding != nil {
-			p.binding.nodes = append(p.binding.nodes, m.CurrentNode)
-		}
+		p.nodes = append(p.nodes, m.CurrentNode)
 		p.bytes += bytes + stepBytes
 		if p.bytes > maxPlanBytes {
 			m.plan = nil
@@ -145,12 +145,17 @@ func (p *plan) replay(inputs []*array.Array) (results []*array.Array, ok bool) {
 	for i, a := range inputs {
 		p.inputs[i].store.host = a
 	}
-	for _, step := range p.steps {
-		step()
-		if p.diverged {
-			p.steps = nil
-			break
+	next := 0
+	err := abort.Catch(func() {
+		for ; next < len(p.steps) && !p.diverged; next++ {
+			p.steps[next]()
 		}
+	})
+	if err != nil {
+		abort.Errorf("node %q: %w", p.nodes[next], err)
+	}
+	if p.diverged {
+		p.steps, p.nodes = nil, nil
 	}
 	return p.results, !p.diverged
 }

@@ -13,7 +13,7 @@ import (
 
 func layerOperators() []operator {
 	return []operator{single("SwiGLU", swiGLU), {"SwiGLUBackward", swiGLUBackward}, single("Rotary", rotary),
-		single("Round", roundToType)}
+		single("Round", roundToType), single("Check", check)}
 }
 
 // alike returns arguments that must have one shape, as float32.

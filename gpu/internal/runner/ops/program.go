@@ -161,7 +161,8 @@ func (p *Program) fold(g *graph.Graph) *graph.Graph {
 	local := make([]bool, p.source.Vars)
 	for _, n := range g.Nodes {
 		varies := func(v graph.Var) bool { return v != 0 && !p.constant[v] }
-		if len(n.Graphs) > 0 || n.Op == variableOp || isRandom(n.Op) || slices.ContainsFunc(n.In, varies) {
+		hasEffect := n.Op == variableOp || n.Op == graph.CheckOp || isRandom(n.Op)
+		if len(n.Graphs) > 0 || hasEffect || slices.ContainsFunc(n.In, varies) {
 			rest.Nodes = append(rest.Nodes, n)
 			continue
 		}

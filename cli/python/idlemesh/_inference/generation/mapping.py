@@ -58,6 +58,7 @@ class TracedGeneration:
         self._tracer, self._weights = Tracer(self._state), Weights(trace_every_step)
         self._traces = ModuleTraces[_Graph]("the model", self._state, trace_every_step)
         self._program = Program(directory, self._weights.variables, precision, files=WeightFiles(model.modules))
+        self.locations = self._program.locations
         self._graphs = StepGraphs(self._program)
         self._numbers: dict[Hashable, int] = {}
         self._pads = True
@@ -88,7 +89,7 @@ class TracedGeneration:
 
     def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
         arguments, request = hint
-        tokens = request.trimmed(torch.from_numpy(outputs[TOKENS]).long())
+        tokens = request.trimmed(torch.from_numpy(outputs[TOKENS]))
         return finish(self._model, arguments, tokens.to(request.prompt.device))
 
     @contextmanager

@@ -14,6 +14,7 @@ from transformers.modeling_outputs import BaseModelOutput
 
 from ..._base.errors import InvalidInput, Unsupported
 from ..._base.tree import flatten
+from ..._ops.checks import INVALID_PROBABILITIES
 from .processors import Processor, convert
 
 UNKNOWN_LANGUAGE = -1
@@ -52,7 +53,10 @@ class Request:
     """Whether max_length grows with the prompt."""
 
     def trimmed(self, tokens: Tensor) -> Tensor:
-        """Cuts the tokens off where generate would have stopped."""
+        """Turns the floats of the decoding steps into tokens, and cuts those off where generate would have stopped."""
+        if tokens[:, : self.max_length].isnan().any():
+            raise RuntimeError(INVALID_PROBABILITIES)
+        tokens = tokens.long()
         start = self.prompt.shape[1]
         is_end = torch.isin(tokens[:, start : self.max_length], torch.tensor(self.end_tokens, dtype=torch.long))
         unfinished = int((is_end.cumsum(1) == 0).any(0).sum())

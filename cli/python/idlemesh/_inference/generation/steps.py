@@ -76,7 +76,10 @@ def append(request: Request, step: Step, logits: Tensor, state: Decoding) -> Dec
     scores = process(request.processors, logits, Text(state.tokens.long(), length), step.applies, step.processor_data)
     if request.samples:  # This is the Gumbel-max trick.
         scores = scores - torch.empty_like(scores).exponential_().log()
-    token = torch.where(state.finished > 0, request.pad_token, scores.argmax(-1, keepdim=True).float())
+    chosen = scores.argmax(-1, keepdim=True).float()
+    if request.samples:  # Scores that are no distribution give the token NaN, which needs no wait for a check.
+        chosen = chosen + scores.amax(-1, keepdim=True) * 0
+    token = torch.where(state.finished > 0, request.pad_token, chosen)
     finished = state.finished
     for end in request.end_tokens:
         finished = torch.where(token == end, 1, finished)

@@ -27,6 +27,7 @@ class TracedPipeline:
         self._tracer = PipelineTracer(pipeline, compare, trace_every_step)
         files = WeightFiles(lambda: (x for x in vars(pipeline).values() if isinstance(x, torch.nn.Module)))
         self._program = ScriptedProgram(directory, self._tracer.weights, precision, files=files)
+        self.locations = self._program.locations
 
     def prepare(self, batch: Any) -> PreparedBatch:
         if not isinstance(batch, (str, Mapping)):

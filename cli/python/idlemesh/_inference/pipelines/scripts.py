@@ -91,6 +91,7 @@ class ScriptedProgram:
         renamed = [onnx.node("Identity", [SCRIPT_INPUT], [VARIANT]), onnx.node("Identity", [DATA_INPUT], [HOST_VALUES])]
         self._weights = weights
         self._program = Program(directory, weights.variables, precision, data_file=data_file, files=files)
+        self.locations = self._program.locations
         self._program.selector = [*renamed, *self._program.selector_by_shape()]
         self._program.types = {SCRIPT_INPUT: np.dtype(np.int64), DATA_INPUT: np.dtype(np.float32)}
         self._graphs: dict[Hashable, int] = {}

@@ -149,9 +149,9 @@ def pdist_backward(gradient: Any, x: Any, p: float, distances: Any) -> Any:
     return torch.zeros_like(x).index_add(0, first, terms).index_add(0, second, -terms)
 
 
-@rewrites("_assert_tensor_metadata", "_assert_async", "_assert_scalar")
-def skip_assertion(*args: Any, **kwargs: Any) -> None:
-    """Drops a check, since the runner cannot raise a Python exception."""
+@rewrites("_assert_tensor_metadata", "_assert_scalar")
+def skip_static_assertion(*args: Any, **kwargs: Any) -> None:
+    """Drops an assertion that needs no elements, which has passed when its call was recorded."""
 
 
 @decomposes("dot", "vdot")

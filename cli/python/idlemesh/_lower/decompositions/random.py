@@ -66,4 +66,5 @@ def multinomial(weights: Any, count: int, replacement: bool = False, *, generato
         return (weights / exponential(weights)).topk(count)[1]
     totals = weights.cumsum(-1)
     points = (1 - torch.rand(*weights.shape[:-1], count)) * totals[..., -1:]
-    return torch.searchsorted(totals, points)
+    # Invalid weights must still give a valid index, so that the error is that of their check.
+    return torch.searchsorted(totals, points).clamp(max=weights.shape[-1] - 1)
