@@ -52,7 +52,8 @@ torch.cuda.synchronize()
 torch.cuda.empty_cache()
 event = torch.Stream(device).record_event(torch.Event(enable_timing=True))
 assert start.elapsed_time(event) > 0 and not torch.cuda.is_current_stream_capturing()
-assert torch.accelerator.get_memory_info() == torch.cuda.mem_get_info() and torch.cuda.initial_seed() == 0
+assert torch.__version__ < (2, 10) or torch.accelerator.get_memory_info() == torch.cuda.mem_get_info()
+assert torch.cuda.initial_seed() == 0
 assert torch.cuda.memory_stats()["allocated_bytes.all.peak"] == torch.cuda.memory_stats()["num_ooms"] == 0
 assert start.elapsed_time(end) > 0 and torch.cuda.max_memory_allocated() == 0
 

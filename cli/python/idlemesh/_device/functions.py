@@ -28,6 +28,9 @@ _NOT_WRITING = ("requires_grad_", "share_memory_", "detach_", "set_", "rename_")
 _FILL_VALUES: dict[Any, int | None] = {torch.empty: 0, torch.zeros: 0, torch.ones: 1, torch.full: None}
 _DROPOUTS = (F.dropout, F.dropout1d, F.dropout2d, F.dropout3d, F.alpha_dropout, F.feature_alpha_dropout)
 _COMPARISONS = [form.format(name) for name in ("eq", "ne", "lt", "le", "gt", "ge") for form in ("{}", "__{}__")]
+# Tensor.backward calls the other function, which older versions do not hand to a mode.
+_REACHES_MODE = "handle_torch_function" in torch.autograd.backward.__code__.co_names
+_BACKWARD = torch.autograd.backward if _REACHES_MODE else Tensor.backward
 _DROPOUT_POSITION = 4  # This is the position of dropout_p among the arguments of attention.
 _MIN_DEVICE_MASK = 1 << 20  # A comparison on the host with at least this many results moves to the device.
 
@@ -80,7 +83,7 @@ class Functions(TorchFunctionMode):
         self._handlers |= dict.fromkeys(TRANSPARENT, self._within_mode)
         self._handlers |= {function: _on_device(replacement) for function, replacement in REPLACEMENTS.items()}
         self._handlers |= {
-            torch.autograd.backward: self._backward,
+            _BACKWARD: self._backward,
             Tensor.numpy: _share,
             Tensor.__array__: _share,
             torch.as_tensor: self._from_array,
