@@ -35,6 +35,8 @@ _READERS = {
 }
 # These functions make a tensor from Python data, which is their argument at the given position.
 _CONSTRUCTORS = {torch.tensor: 0, torch.as_tensor: 0, torch.asarray: 0, Tensor.new_tensor: 1}
+_MOVES = (Tensor.cuda, Tensor.pin_memory, Tensor.to)
+_SPLITS = (torch.tensor_split, Tensor.tensor_split)  # These read a tensor of indices without dispatching.
 _OPERATORS = (
     "add",
     "sub",
@@ -114,8 +116,13 @@ class WhileRecording(OnCPU):
             # Only the fused path of nn.TransformerEncoder needs a padding mask that is aligned.
             torch._nested_tensor_from_mask_left_aligned: lambda *_: False,
         }
+        # The other functions run as they are, unless an argument needs attention.
+        self._special = {*TRANSPARENT, *_MOVES, *_READERS, *_CONSTRUCTORS, *_SPLITS, *self._replacements}
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        is_plain = func not in self._special and not self._selections.exist and not (args and is_number(args[0]))
+        if is_plain and not (kwargs and "device" in kwargs) and not torch._C._is_any_autocast_enabled():
+            return func(*args, **kwargs) if kwargs else func(*args)
         if func is not Tensor.backward and func is not torch.autograd.backward:
             return super().__torch_function__(func, types, args, kwargs)
         with self._recorder.around_backward():
@@ -141,7 +148,7 @@ class WhileRecording(OnCPU):
                 args = [*args[:at], _stacked(args[at]), *args[at + 1 :]]
                 dtype = kwargs.get("dtype", args[0].dtype)
                 return args[at].to(dtype).requires_grad_(kwargs.get("requires_grad", False))
-        if func in (torch.tensor_split, Tensor.tensor_split):  # These read a tensor of indices without dispatching.
+        if func in _SPLITS:
             for indices in tensors_in([*args[1:], kwargs.get("tensor_indices_or_sections")]):
                 if not self._recorder.is_known(indices):
                     refuse(DATA_DEPENDENT)

@@ -14,9 +14,8 @@ from .._base.tree import Structure, flatten, is_tensor
 from .environment import WhileRecording, compiling
 from .placeholder import Layout, refuse
 from .queries import Evaluator
-from .recorder import Recorder, TracedSignature, Variables
+from .recorder import History, Recorder, Variables
 from .recording import Query, Recording
-from .signatures import SignatureCache
 from .state import State
 
 Function = Callable[[Any], Mapping[str, torch.Tensor]]
@@ -94,10 +93,10 @@ class Tracer:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._signatures = SignatureCache(TracedSignature)
+        self._history = History()
 
     def new_recorder(self, variables: Variables | None = None) -> Recorder:
-        return Recorder(variables or self._state, self._signatures)
+        return Recorder(variables or self._state, self._history)
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
         """Records function(batch) within the context around, with its results and the variables that it changes."""

@@ -152,7 +152,8 @@ class FusedOptimizer:
         gradient = parameter.grad
         if method.adds_decay:
             gradient = gradient + parameter * rows[0][_L2]
-        new, state = (ADAMW_STEP if self.is_adam else SGD_STEP)(parameter, gradient, rows[0], state, in_place)
+        with torch._C._AutoDispatchBelowAutograd():  # Autograd's wrapper of a custom operator is slow Python code.
+            new, state = (ADAMW_STEP if self.is_adam else SGD_STEP)(parameter, gradient, rows[0], state, in_place)
         if method.is_nesterov:
             new, _ = SGD_STEP(new, gradient, rows[1], None, in_place)
         parameter.copy_(new)

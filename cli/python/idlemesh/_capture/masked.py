@@ -81,8 +81,12 @@ class Selections:
             self._masks[key] = mask, mask.flatten().clone()
         return Masked.of(x.flatten(0, mask.dim() - 1).clone(), self._masks[key][1])
 
+    @property
+    def exist(self) -> bool:
+        return bool(self._masks)
+
     def are_among(self, args: Sequence[Any], kwargs: dict[str, Any]) -> bool:
-        return bool(self._masks) and any(type(x) is Masked for x in tensors_in([args, *kwargs.values()]))
+        return self.exist and any(type(x) is Masked for x in tensors_in([args, *kwargs.values()]))
 
 
 def is_selection(x: Tensor, index: Any) -> bool:

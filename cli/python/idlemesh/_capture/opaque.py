@@ -20,7 +20,7 @@ from types import GeneratorType
 from typing import Any
 
 import numpy as np
-from torch.utils.data import Dataset
+from torch.utils.data import DataLoader, Dataset
 
 from .objects import PRIMITIVES, name_of
 from .snapshot import Snapshot
@@ -48,7 +48,7 @@ _ENVIRONMENT = "os.environ"
 def summaries_of(snapshot: Snapshot) -> dict[str, Hashable]:
     """Describes the present state of a snapshot's opaque objects and of the environment variables, by their names."""
     objects = {name_of(path): x for path, x in snapshot.opaque if _is_watched(x)}
-    for path, loader in snapshot.loaders:
+    for path, loader in snapshot.instances(DataLoader):
         parts = (name for name in _PARTS_OF_LOADER if hasattr(vars(loader).get(name), "__dict__"))
         objects |= {f"{name_of(path)}.{name}": vars(vars(loader)[name]) for name in parts}
     summaries = {name: _summary(x, _MAX_DEPTH) for name, x in objects.items()}

@@ -6,7 +6,9 @@ calls return a Placeholder, and a change in place is only recorded, which leaves
 may also read what depends only on known tensors and on the batch; see queries.py.
 """
 
+import functools
 import math
+import weakref
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, NamedTuple, NoReturn, Protocol
@@ -22,7 +24,17 @@ from .._ops.checks import check_elements, failure_of_test, has_element_check
 from . import overlap
 from .dataflow import Dataflow, sliced
 from .foreach import call_for_each
-from .placeholder import Layout, Placeholder, Selection, is_stale, layouts_of, mark_stale, refuse, storage_id
+from .placeholder import (
+    Layout,
+    Placeholder,
+    Selection,
+    is_stale,
+    layouts_of,
+    mark_stale,
+    new_placeholder,
+    refuse,
+    storage_id,
+)
 from .recording import (
     TENSOR,
     Call,
@@ -33,12 +45,14 @@ from .recording import (
     flattened,
     schema_of,
 )
-from .scalars import digest, liftable
+from .scalars import POWERS, digest, formula_of, liftable
 from .signatures import CallEncoder, Signature, SignatureCache, draw_seed
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
 _MAX_DRAWN_ELEMENTS = 16  # A larger random tensor is taken for noise, which Python code does not read.
 _DATA_DEPENDENT_ERRORS = (fake_tensor.DataDependentOutputException, fake_tensor.DynamicOutputShapeException)
+_DETACH = aten.detach.default
+_SPECIAL = (_DETACH, aten.lift_fresh.default, aten._is_all_true.default)
 _NOISE = {"rand", "randn", "randint", "rand_like", "randn_like", "randint_like", "bernoulli_", "uniform_", "normal_"}
 
 
@@ -87,12 +101,57 @@ class TracedSignature(Signature):
         else:
             self.needs_elements = any(not isinstance(x, Layout) and x is not None for x in flattened(self.results))
 
+    @functools.cached_property
+    def is_ordinary(self) -> bool:
+        """Whether the call only makes one tensor, without random numbers and without a change to any operand."""
+        is_special = self.needs_elements or self.is_unsupported or self.is_random or self.written
+        return not is_special and type(self.results) is Layout
+
+    @functools.cached_property
+    def result_bytes(self) -> int:
+        return sum(math.prod(x.shape) * x.dtype.itemsize for x in self.created if x is not None)
+
+
+class _Route(NamedTuple):
+    """What a recorder must know about an operator."""
+
+    is_plain: bool
+    """Whether each of its calls is recorded as it is."""
+    lifts: bool
+    is_composite: bool
+
+
+def _route_of(op: Any) -> _Route:
+    is_special = op in _SPECIAL or op.namespace == "profiler" or op.__name__.startswith("_foreach_")
+    is_special = is_special or torch.Tag.inplace_view in op.tags
+    has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
+    is_composite = not is_special and has_kernel(op.name(), "CompositeImplicitAutograd")
+    is_plain = not is_special and op not in POWERS and not has_element_check(op)
+    return _Route(is_plain, formula_of(op) is not None, is_composite)
+
+
+class _KnownCall(NamedTuple):
+    place: tuple[TracedSignature, list[int], int, tuple[int | None, ...]]
+    """The call's signature and operands, and the numbers of its first scalar and of its results."""
+    call: Call
+    location: Location
+
+
+class History:
+    """What the recorders of one function share, because working it out takes most of a first recording."""
+
+    def __init__(self) -> None:
+        self.signatures = SignatureCache(TracedSignature)
+        self.routes: dict[int, _Route] = {}
+        """The route of each operator, by its ID, since hashing an operator would call a Python function."""
+        self.calls: dict[int, _KnownCall] = {}
+        """The latest call on unknown tensors at each position of a recording."""
+
 
 class Recorder(TorchDispatchMode):
     """Records the calls of one run. It affects only the thread that enters it."""
 
-    def __init__(self, variables: Variables, signatures: SignatureCache[TracedSignature]) -> None:
-        """Recorders should share their cache of signatures, because filling it takes most of a first recording."""
+    def __init__(self, variables: Variables, history: History) -> None:
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.recording = Recording()
         self.random_calls: dict[int, RandomCall] = {}
@@ -102,7 +161,14 @@ class Recorder(TorchDispatchMode):
         self.answer: Callable[[Recording, Query], torch.Tensor | None] = lambda *_: None
         """A function that returns the elements for a query, or None if Python must not read the batch."""
         self._dataflow = Dataflow(self.recording)
-        self._variables, self._signatures = variables, signatures
+        self._variables = variables
+        self._history = history
+        self._signatures = history.signatures
+        self._operands: list[int] = []
+        # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round. The encoder
+        # has only a weak reference to the recorder, because a cycle would keep the recorder's tensors alive.
+        note_operand = functools.partial(Recorder._note_operand, weakref.proxy(self))
+        self._encoder = CallEncoder(Placeholder, note_operand, lift_limit=math.inf)
         self._identity = object()
 
         # These lists are indexed by a tensor's number.
@@ -117,6 +183,7 @@ class Recorder(TorchDispatchMode):
         # These constants are tensors that no root leads to, so a change to them could not be carried to the next step.
         self._foreign: set[int] = set()
         self._unused_empties: set[int] = set()  # These known results of aten.empty have not been used yet.
+        self._inference: set[int] = set()  # These bases were made in inference mode, which their views inherit.
         self._stale: set[int] = set()  # A call that was recorded but not run has overwritten these bases.
         self._random: set[int] = set()  # These known bases depend on a random number.
         # For each random call that has also run on the client, this has its index in Recording.draws and its result.
@@ -238,12 +305,15 @@ class Recorder(TorchDispatchMode):
         self._storages.append(storage)
         self._values.append(value)
         self._bases.append(number if base is None else base)
+        if base is None and torch.is_inference_mode_enabled():
+            self._inference.add(number)
         return number
 
     def _variable(self, name: str, tensor: torch.Tensor) -> int:
         if name not in self._inputs:
             layout = Layout.of(tensor)
             number = self._new(layout, storage_id(tensor), tensor if self._variables.is_known(name) else None)
+            self._note_mode(number, tensor)
             self._inputs[name], self._names[number] = number, name
             self.recording.inputs.append(Input(number, "variable", name, layout))
         return self._inputs[name]
@@ -254,6 +324,7 @@ class Recorder(TorchDispatchMode):
             refuse("a tensor that an earlier step has computed is used, but state does not lead to it; add its owner")
         layout, recording = Layout.of(tensor), self.recording
         number = self._new(layout, storage_id(tensor), tensor)
+        self._note_mode(number, tensor)
         with torch._C._DisableTorchDispatch():
             if tensor.numel() == 1 and tensor.is_floating_point():
                 recording.inputs.append(Input(number, "scalar", len(recording.scalars), layout))
@@ -264,6 +335,11 @@ class Recorder(TorchDispatchMode):
         if not is_fresh and not self._variables.is_on_host(tensor):
             self._foreign.add(number)
         return number
+
+    def _note_mode(self, number: int, tensor: torch.Tensor) -> None:
+        """Notes whether a tensor from outside was made in inference mode, whatever mode is active now."""
+        with torch._C.DisableTorchFunction():
+            (self._inference.add if tensor.is_inference() else self._inference.discard)(number)
 
     def _is_known(self, number: int) -> bool:
         return self._values[number] is not None and self._bases[number] not in self._stale
@@ -304,12 +380,17 @@ class Recorder(TorchDispatchMode):
         self._reads_draws = True
         self.recording.draw_location = self.recording.draw_location or here()
 
-    def _location(self) -> Location:
-        """Returns the running source line, or in the backward pass that of the forward call."""
+    def _location(self, known: Location | None = None) -> Location:
+        """Returns the running source line, or in the backward pass that of the forward call.
+
+        A known location saves the walk through the stack.
+        """
         node = torch._C._current_autograd_node()
-        if node is not None and node._sequence_nr() in self._forward_locations:
-            return self._forward_locations[node._sequence_nr()]
-        location = here()
+        if node is not None:
+            location = self._forward_locations.get(node._sequence_nr())
+            if location is not None:
+                return location
+        location = here() if known is None else known
         self._forward_locations.setdefault(torch._C._autograd._get_sequence_nr() - 1, location)
         return location
 
@@ -318,10 +399,23 @@ class Recorder(TorchDispatchMode):
 
     def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        if op is aten.detach.default:
+        route = self._history.routes.get(id(op))
+        if route is None:
+            route = self._history.routes[id(op)] = _route_of(op)
+        # Autograd usually decomposes composite operators, but inference mode skips autograd.
+        if route.is_composite and torch.is_inference_mode_enabled() and not torch.is_grad_enabled():
+            with self:
+                return op.decompose(*args, **kwargs)
+        if route.is_plain:
+            return self._call(op, args, kwargs, route.lifts)
+        return self._dispatch_special(op, args, kwargs)
+
+    def _dispatch_special(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Handles an operator whose route is not plain."""
+        if op is _DETACH:
             found = self.find(args[0])  # PyTorch detaches a new tensor before it has been filled.
             number = self.number(args[0]) if found is None else found
-            return self._bind(self._view_of(number, self.recording.layouts[number], args[0]), number)
+            return self._bind(self._view_of(number, self.recording.layouts[number]), number)
         if op is aten.lift_fresh.default:  # torch.tensor has just made the argument.
             return self._bind(args[0], self._constant(args[0], is_fresh=True))
         if op.namespace == "profiler":
@@ -335,23 +429,22 @@ class Recorder(TorchDispatchMode):
                 return torch.ones((), dtype=torch.bool)
         if torch.Tag.inplace_view in op.tags:
             return self._restride(op, args, kwargs)
-        # Autograd usually decomposes composite operators, but inference mode skips autograd.
-        if not torch.is_grad_enabled() and _is_composite(op):
-            with self:
-                return op.decompose(*args, **kwargs)
-        result = self._call(op, args, kwargs)
+        lifted = liftable(op, args)
+        result = self._call(op, lifted or args, kwargs, lifts=lifted is not None)
         if has_element_check(op):
             with self, self.checking():
                 check_elements(op, args, kwargs)
         return result
 
-    def _view_of(self, number: int, layout: Layout, viewed: torch.Tensor) -> torch.Tensor:
+    def _view_of(self, number: int, layout: Layout) -> torch.Tensor:
         """Returns a view of a numbered tensor, which has elements only if that tensor is known."""
-        with torch.inference_mode(viewed.is_inference()), torch._C._AutoDispatchBelowADInplaceOrView():
-            value = self._values[number]
+        value, is_inference = self._values[number], self._bases[number] in self._inference
+        if value is None and is_inference == torch.is_inference_mode_enabled():
+            return new_placeholder(layout, self._storages[number])
+        with torch.inference_mode(is_inference), torch._C._AutoDispatchBelowADInplaceOrView():
             if value is not None and self._is_known(number):
                 return value.detach().as_strided(layout.shape, layout.stride, layout.offset).detach()
-            return Placeholder(layout, self._storages[number])
+            return new_placeholder(layout, self._storages[number])
 
     def _restride(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Records a change of a tensor's shape in place, such as squeeze_, as a view."""
@@ -360,7 +453,7 @@ class Recorder(TorchDispatchMode):
             return tensor
         if name in ("resize", "resize_as", "set") or self._variables.name_of(tensor) is not None:
             self._refuse(f"the mesh cannot change a tensor's size or storage in place with aten.{name}_, which is used")
-        view = self._call(functional_variant(op), args, kwargs)
+        view = self._call(functional_variant(op), args, kwargs, lifts=False)
         number = self.number(view)
         if isinstance(tensor, Placeholder):
             tensor.restride(self.recording.layouts[number])
@@ -369,33 +462,77 @@ class Recorder(TorchDispatchMode):
             op(*args, **kwargs)
         return self._bind(tensor, number)
 
-    def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """Records one call, and returns its results. The call also runs if its operands are known and it is small."""
-        lifted = liftable(op, args)
-        # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round. The recorder
-        # does not keep the encoder, because that reference cycle would keep its tensors alive.
-        encoder = CallEncoder(Placeholder, self._layout_of, lift_limit=math.inf)
-        key, tensors, scalars = encoder.encode(op, lifted or args, kwargs, lifts=lifted is not None)
-        operands = list(map(self.number, tensors))
+    def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any], lifts: bool) -> Any:
+        """Records one call, and returns its results. With lifts, its Python numbers become scalars of the recording."""
+        operands = self._operands = []
+        key, tensors, scalars = self._encoder.encode(op, args, kwargs, lifts)
         signature = self._signatures.get(key) or self._signatures.add(op, key, scalars)
+        if signature.is_ordinary and operands and self._values[operands[0]] is None:
+            return self._call_on_unknown(signature, operands, scalars)
+        return self._call_in_general(signature, operands, tensors, scalars)
+
+    def _call_on_unknown(self, signature: TracedSignature, operands: list[int], scalars: list[float]) -> Any:
+        """Records an ordinary call that cannot run here. Nearly all calls take this path, so it does the least."""
+        recording = self.recording
+        layout, number = signature.results, len(recording.layouts)
+        if signature.is_view:
+            viewed = operands[0]
+            result = self._view_of(viewed, layout)
+            self._new(layout, self._storages[viewed], None, self._bases[viewed])
+        else:
+            storage = object()
+            result = new_placeholder(layout, storage)
+            self._new(layout, storage)
+            recording.bytes += signature.result_bytes
+        result.origin = self._identity, number  # type: ignore[attr-defined]
+
+        self._append(signature, operands, len(recording.scalars), (number,))
+        recording.scalars += scalars
+        return result
+
+    def _append(
+        self, signature: TracedSignature, operands: list[int], first_scalar: int, results: tuple[int | None, ...]
+    ) -> None:
+        """Adds a call to the recording. A step mostly repeats the one before it, whose call then serves again."""
+        recording, earlier = self.recording, self._history.calls
+        position = len(recording.calls)
+        place = signature, operands, first_scalar, results
+        known = earlier.get(position)
+        if known is not None and known.place == place:
+            location = self._location(None if signature.may_fail else known.location)
+        else:
+            location = self._location()
+            call = signature.call_on(operands, first_scalar)._replace(results=results)
+            known = earlier[position] = _KnownCall(place, call, location)
+        recording.calls.append(known.call)
+        recording.locations.append(location)
+
+    def _call_in_general(
+        self, signature: TracedSignature, operands: list[int], tensors: list[Any], scalars: list[float]
+    ) -> Any:
+        """Records any call. It also runs if its operands are known and it is small."""
+        op = signature.op
         if signature.is_unsupported:
             self._refuse(f"the mesh lacks the operator {op.overloadpacket}, which is used")
-        call = signature.call_on(operands, len(self.recording.scalars))
-        self.recording.scalars += scalars
-        if signature.needs_elements:
-            return self._evaluate(call)
-
         for i, j in signature.conflicts:
             if self._bases[operands[i]] == self._bases[operands[j]]:
                 raise RuntimeError(overlap.MESSAGE)
+        if signature.needs_elements and signature.written:
+            self._refuse("the mesh cannot store a result of unknown size in the argument out; use the result instead")
+        first_scalar = len(self.recording.scalars)
+        self.recording.scalars += scalars
+        if signature.needs_elements:
+            return self._evaluate(signature.call_on(operands, first_scalar))
+
         written = [self._bases[operands[position]] for position in signature.written]
         runs = all(map(self._is_known, operands)) and not any(base in self._names for base in written)
         runs = runs and (signature.is_view or signature.result_elements <= _MAX_KNOWN_ELEMENTS)
         if self._foreign.intersection(written):
             self._refuse("a tensor is changed in place, but state does not lead to it; add its owner")
-        if signature.is_random:
+        call = signature.call_on(operands, first_scalar) if runs or signature.is_random else None
+        if call is not None and signature.is_random:
             call, runs = self._draw(call, signature, runs)
-        result = self._run(call) if runs else None
+        result = self._run(call) if call is not None and runs else None
         self.recording.overwritten.update(written)
         if not runs:
             self._make_stale(written)
@@ -408,18 +545,25 @@ class Recorder(TorchDispatchMode):
         numbers: list[int | None] = []
         for layout, value in zip(signature.created, values):
             numbers.append(None if layout is None else len(self.recording.layouts))
-            results.append(None if layout is None else self._result(layout, value, viewed, args))
-        if runs:
+            results.append(None if layout is None else self._result(layout, value, viewed))
+        if call is not None and runs:
             changed = [*written, *(self._bases[number] for number in numbers if number is not None)]
             self._note_randomness(call, operands, changed, result)
         if runs and op is aten.empty.memory_format:
             self._unused_empties.add(self.number(results[0].zero_()))
-        self.recording.calls.append(call._replace(results=tuple(numbers)))
-        self.recording.locations.append(self._location())
+        if call is None:
+            self._append(signature, operands, first_scalar, tuple(numbers))
+        else:
+            self.recording.calls.append(call._replace(results=tuple(numbers)))
+            self.recording.locations.append(self._location())
         return signature.nest(results, tensors)
 
-    def _layout_of(self, tensor: torch.Tensor) -> Layout:
-        return self.recording.layouts[self.number(tensor)]
+    def _note_operand(self, tensor: Any) -> Layout:
+        """Adds a tensor's number to the operands of the call that is being encoded, and returns its layout."""
+        origin = tensor.origin if type(tensor) is Placeholder else None
+        number = origin[1] if origin is not None and origin[0] is self._identity else self.number(tensor)
+        self._operands.append(number)
+        return self.recording.layouts[number]
 
     def _run(self, call: Call) -> Any:
         args, kwargs = arguments(call, self._values.__getitem__, self.recording.scalars.__getitem__)
@@ -441,13 +585,13 @@ class Recorder(TorchDispatchMode):
                 mark_stale(value)
         self._stale.update(bases)
 
-    def _result(self, layout: Layout, value: torch.Tensor | None, viewed: int | None, args: Sequence[Any]) -> Any:
+    def _result(self, layout: Layout, value: torch.Tensor | None, viewed: int | None) -> Any:
         """Returns a new result under the next number. It has elements only if the call has run and given it a value."""
         if viewed is not None:
-            tensor = self._view_of(viewed, layout, args[0]) if value is None else value
+            tensor = self._view_of(viewed, layout) if value is None else value
             number = self._new(layout, self._storages[viewed], value, self._bases[viewed])
         else:
-            tensor = Placeholder(layout, object()) if value is None else value
+            tensor = new_placeholder(layout, object()) if value is None else value
             number = self._new(layout, storage_id(tensor), value)
             self.recording.bytes += math.prod(layout.shape) * layout.dtype.itemsize
         return self._bind(tensor, number)
@@ -496,8 +640,3 @@ class Recorder(TorchDispatchMode):
         uniform = (self.recording.calls[i] for i in self._draws if self.recording.calls[i].op is aten.rand.default)
         is_uniform = any(number in draw.results for draw in uniform) and number not in self.recording.overwritten
         return is_uniform and not 0 < bound < 1
-
-
-def _is_composite(op: Any) -> bool:
-    has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
-    return torch.is_inference_mode_enabled() and has_kernel(op.name(), "CompositeImplicitAutograd")

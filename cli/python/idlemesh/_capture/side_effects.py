@@ -1,5 +1,8 @@
 """Finds a call's side effects on Python objects, as the difference between the snapshots before and after it."""
 
+import hashlib
+import itertools
+import operator
 from collections.abc import Mapping
 from typing import Any
 
@@ -7,13 +10,35 @@ from .objects import Path, name_of
 from .snapshot import Leaf
 
 ABSENT = ("absent",)  # This leaf stands for a member that an object does not have.
+_BLOCK = 256  # A LeafHasher hashes this many leaves at a time.
+
+
+class LeafHasher:
+    """Hashes the leaves of one snapshot after another. It reads only the blocks of leaves that have changed."""
+
+    def __init__(self) -> None:
+        self._blocks: dict[int, tuple[tuple[Any, ...], bytes]] = {}  # Each block has its paths, leaves and hash.
+
+    def digest(self, leaves: Mapping[Path, Leaf]) -> bytes:
+        whole = hashlib.sha256()
+        blocks = zip(itertools.batched(leaves, _BLOCK), itertools.batched(leaves.values(), _BLOCK))
+        for number, (paths, values) in enumerate(blocks):
+            items = paths + values
+            known, digest = self._blocks.get(number, ((), b""))
+            if len(known) != len(items) or not all(map(operator.is_, known, items)):
+                digest = hashlib.sha256(repr(items).encode()).digest()
+                self._blocks[number] = items, digest
+            whole.update(digest)
+        return whole.digest()
 
 
 def difference(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> dict[Path, Leaf]:
     """Returns the leaves that are new or have changed, and the attributes that are gone."""
     if before is after:
         return {}
-    changes = {path: leaf for path, leaf in after.items() if not _equal(before.get(path, ABSENT), leaf)}
+    earlier = map(before.get, after, itertools.repeat(ABSENT))
+    candidates = itertools.compress(after.items(), map(operator.is_not, earlier, after.values()))
+    changes = {path: leaf for path, leaf in candidates if not _equal(before.get(path, ABSENT), leaf)}
     for path, leaf in list(changes.items()):
         old = before.get(path)
         if type(old) is tuple and type(leaf) is tuple and old[0] == leaf[0] == "object":

@@ -26,6 +26,7 @@ import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensorMode
 
+from .._ops.aten import is_integer, name_of
 from .._ops.checks import check_arguments
 from .._ops.fake_results import fake_results
 from .dataflow import renumbered
@@ -165,6 +166,8 @@ class Signature:
         """For each result in the operator's schema, the position of the operand that it is, or None if it is new."""
         self.conflicts = conflicts(self.op, operands, written)
         """The pairs of operands for which PyTorch rejects the call if they share their memory."""
+        self.may_fail = any(is_integer(layout.dtype) for layout in operands) and not _is_total(self.op)
+        """Whether the runner may refuse the operands' elements, as indices or as divisors."""
         self.generator = given.get("generator")
         self.is_random = schema.is_random
         self.is_view = schema.is_view
@@ -236,6 +239,13 @@ class Signature:
         if len(self.returned) == 1:
             return [nested]
         return nested or [None] * len(self.returned)
+
+
+def _is_total(op: Any) -> bool:
+    """Reports whether an operator is a copy or an elementwise function that accepts all integers."""
+    name = name_of(op).removeprefix("aten.").rstrip("_")
+    is_division = name in ("div", "floor_divide", "remainder", "fmod")
+    return name in ("_to_copy", "copy") or torch.Tag.pointwise in op.tags and not is_division
 
 
 _Signature = TypeVar("_Signature", bound=Signature)

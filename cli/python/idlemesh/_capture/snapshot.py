@@ -1,5 +1,6 @@
 """Takes note of everything that some objects lead to, so that changes can be found and undone."""
 
+import copy
 import functools
 import itertools
 import operator
@@ -12,7 +13,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import torch
-from torch.utils.data import DataLoader
 
 from .objects import PRIMITIVES, Path, is_named_value, is_optimizer, kind_name, members, set_members, tables_of
 from .placeholder import Placeholder
@@ -83,6 +83,7 @@ class Snapshot:
         self.opaque: list[tuple[Path, Any]] = []
         """The objects whose content the snapshot does not have."""
         self._ignored = ignored
+        self._instances: dict[Any, list[tuple[Path, Any]]] = {}
         self._differing: weakref.WeakKeyDictionary[Snapshot, list[_Saved]] = weakref.WeakKeyDictionary()
         self._limit, self._keeps_counters = limit, keeps_counters
         self._saved: list[_Saved] = []
@@ -106,20 +107,67 @@ class Snapshot:
         self._leaf_tensors = [x for x in targets if isinstance(x, torch.Tensor) and x.is_leaf]
         self._others = [x for x in targets if not isinstance(x, torch.Tensor) and tables_of(x) is None]
         self._referents = self._list_referents()
+        self._labels = self._list_labels()
 
-    def instances(self, kind: Any) -> Iterator[tuple[Path, Any]]:
-        return ((path, x) for path, x in self.objects.values() if isinstance(x, kind))
-
-    @functools.cached_property
-    def loaders(self) -> list[tuple[Path, Any]]:
-        """The DataLoaders among the objects. A guard reads their parts before every step."""
-        return list(self.instances(DataLoader))
+    def instances(self, kind: Any) -> list[tuple[Path, Any]]:
+        """Returns the objects of a class or of several. Each step asks again, so the answer is kept."""
+        if kind not in self._instances:
+            self._instances[kind] = [(path, x) for path, x in self.objects.values() if isinstance(x, kind)]
+        return self._instances[kind]
 
     def is_current(self) -> bool:
         """Reports whether every object still has the same members, and every small array the same elements."""
         if any(self._empty_tables) or not _are_same(self._list_referents(), self._referents):
             return False
         return all(_equal(*pair) for pair in self._contents)
+
+    def updated(self) -> "Snapshot | None":
+        """Returns a snapshot of the present objects without a walk, or None unless only primitive values have changed.
+
+        Like is_current, it ignores an object whose members the limit has reduced.
+        """
+        keys, labels = self._list_labels()
+        if any(self._empty_tables) or not _are_same(keys, self._labels[0]) or labels != self._labels[1]:
+            return None
+        referents = self._list_referents()
+        positions = list(itertools.compress(itertools.count(), map(operator.is_not, referents, self._referents)))
+        if not all(type(referents[i]) in PRIMITIVES and type(self._referents[i]) in PRIMITIVES for i in positions):
+            return None
+        if not all(_equal(*pair) for pair in self._contents):
+            return None
+        if any(_without_members(x) != self.leaves[path] for path, x in self.opaque):
+            return None
+
+        changed = {self._owners[position] for position in positions}
+        new = copy.copy(self)
+        new.leaves = dict(self.leaves)
+        new._saved = list(self._saved)
+        new._referents = referents
+        new._differing = weakref.WeakKeyDictionary()
+        for index in changed:
+            target = self._saved[index].target
+            saved = new._saved[index] = _save(target, members(target) or {})
+            path = self.objects[id(target)][0]
+            new.leaves.update(((*path, label), x) for label, x in saved.members.items() if type(x) in PRIMITIVES)
+        return new
+
+    @functools.cached_property
+    def _owners(self) -> list[int]:
+        """For each referent, the index in _saved of the object that has it."""
+        indices = {id(saved.target): index for index, saved in enumerate(self._saved)}
+        by_table = {id(table): index for index, x in enumerate(self._saved) for table in tables_of(x.target) or ()}
+        of_tensors = [indices[id(x)] for x in self._leaf_tensors]
+        return [
+            *(by_table[id(table)] for table in self._tables for _ in table),
+            *of_tensors,
+            *of_tensors,
+            *(indices[id(x)] for x in self._others for _ in members(x) or ()),
+        ]
+
+    def _list_labels(self) -> tuple[list[Any], list[str]]:
+        """Returns the keys of the tables, and the labels of the other objects' members."""
+        keys = itertools.chain.from_iterable(map(dict.keys, self._tables))
+        return [*keys], [label for x in self._others for label in members(x) or ()]
 
     def _list_referents(self) -> list[Any]:
         return [
@@ -213,14 +261,14 @@ def _restore(objects: list[_Saved], contents: list[tuple[Any, Any]]) -> None:
                 saved.target[key] = item
         else:
             set_members(saved.target, saved.members)
-    for target, copy in contents:
-        if _equal(target, copy):
+    for target, content in contents:
+        if _equal(target, content):
             continue
         if isinstance(target, set):
             target.clear()
-            target.update(copy)
+            target.update(content)
         else:
-            target[...] = copy
+            target[...] = content
 
 
 def leaf_of(x: Any) -> Leaf:
@@ -273,10 +321,10 @@ def _are_same(a: Collection[Any], b: Collection[Any]) -> bool:
     return len(a) == len(b) and all(map(operator.is_, a, b))
 
 
-def _equal(x: Any, copy: Any) -> bool:
+def _equal(x: Any, other: Any) -> bool:
     if isinstance(x, np.ndarray):
-        return x.tobytes() == bytes(copy.tobytes())
-    return torch.equal(x, copy) if isinstance(x, torch.Tensor) else bool(x == copy)
+        return x.tobytes() == bytes(other.tobytes())
+    return torch.equal(x, other) if isinstance(x, torch.Tensor) else bool(x == other)
 
 
 class RandomState:

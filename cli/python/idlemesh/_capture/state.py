@@ -1,7 +1,6 @@
 """Names the tensors that a traced function can reach, and tracks what the function does to its objects."""
 
 import functools
-import hashlib
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -18,8 +17,10 @@ from .fused_optimizers import is_fused
 from .objects import Path, is_compiled, is_optimizer, name_of
 from .placeholder import Layout, Placeholder, is_number, is_stale, storage_id
 from .recorder import Recorder
+from .side_effects import LeafHasher
 from .snapshot import GENERATORS, Found, Leaf, RandomState, Snapshot, is_counter, value_leaf
 
+Optimizer = torch.optim.Optimizer
 LRScheduler = torch.optim.lr_scheduler.LRScheduler
 NUMBER = "number"  # A leaf has this in place of a dtype if its variable stands for a Python number.
 
@@ -69,10 +70,11 @@ class View:
     on_host: set[int]
     counters: dict[Path, Leaf]
     """The counters of traced optimizers. They change in every step, so they are kept out of leaves and fingerprint."""
+    hasher: LeafHasher
 
     @functools.cached_property
     def fingerprint(self) -> bytes:
-        return hashlib.sha256(repr(self.leaves).encode()).digest()
+        return self.hasher.digest(self.leaves)
 
     @functools.cached_property
     def overlaps(self) -> dict[str, str]:
@@ -142,6 +144,7 @@ class State:
         self._originals: dict[Hashable, str] = {}
         # This has the tensors that a recorded step has created and left in the objects.
         self._made = WeakIdKeyDictionary()
+        self._hasher = LeafHasher()
         self.view: View
 
     @contextmanager
@@ -195,7 +198,7 @@ class State:
 
     def refresh(self) -> None:
         """Takes a new view of the objects, after something other than a recorded step has changed them."""
-        self.view = self._view(self._look())
+        self.view = self._view(self._look_again())
 
     def go_to(self, view: View) -> None:
         """Brings the objects from the current view to another, which replays the side effects between them."""
@@ -218,7 +221,7 @@ class State:
 
     def end_step(self, recorder: Recorder) -> dict[str, int]:
         """Takes a new view after a recorded step, and returns the number of each changed variable's new value."""
-        before, snapshot = self.view, self._look()
+        before, snapshot = self.view, self._look_again()
         for path, tensor, in_optimizer in snapshot.tensors:
             is_host_value = is_counter(tensor, in_optimizer) and recorder.has_seen(tensor) and recorder.is_known(tensor)
             if recorder.has_made(tensor) and not is_host_value and self.name_of(tensor) is None:
@@ -242,6 +245,12 @@ class State:
     def _look(self) -> Snapshot:
         return Snapshot(self._paths, _WithoutOptimizers(), keeps_counters=False)
 
+    def _look_again(self) -> Snapshot:
+        """Returns what _look would. It saves the walk if only numbers and strings have changed, as a counter does."""
+        earlier = self.view.snapshot
+        has_traced_state = any(is_optimizer(x) and not is_fused(x) for _, x in earlier.instances(Optimizer))
+        return (None if has_traced_state else earlier.updated()) or self._look()
+
     def _name_originals(self, snapshot: Snapshot) -> None:
         self._originals, self.changing = {}, set()
         # Parameters come first, so that an alias of a parameter's memory gets the parameter's name.
@@ -260,7 +269,7 @@ class State:
 
     def _view(self, snapshot: Snapshot) -> View:
         """Names the tensors of a snapshot, and declares a variable for each one that a step has created."""
-        view = View(snapshot, dict(snapshot.leaves), {}, {}, set(), {})
+        view = View(snapshot, dict(snapshot.leaves), {}, {}, set(), {}, self._hasher)
         for path, tensor, in_optimizer in snapshot.tensors:
             is_made = isinstance(tensor, Placeholder) or tensor in self._made
             name = view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
@@ -277,8 +286,9 @@ class State:
             view.tensors.setdefault(name, tensor)
             dtype = NUMBER if is_number(tensor) else str(tensor.dtype)
             view.leaves[path] = ("variable", name, dtype, None) if is_made else ("original", name)
-        optimizers = {path for path, _ in snapshot.instances(torch.optim.Optimizer)}
-        for path in [path for path in view.leaves if path[:-2] in optimizers and path[-2].startswith(".state[")]:
+        traced = {path for path, x in snapshot.instances(Optimizer) if not is_fused(x)}
+        paths = view.leaves if traced else ()
+        for path in [path for path in paths if path[:-2] in traced and path[-2].startswith(".state[")]:
             if type(view.leaves[path]) is not tuple or view.leaves[path][0] == "value":
                 view.counters[path] = view.leaves.pop(path)
         return view

@@ -14,7 +14,7 @@ from .._capture.placeholder import Layout, layouts_of
 from .._capture.recording import SCALAR, TENSOR, Call, flattened
 from .._capture.signatures import Signature, without_shape_errors
 from .._format.onnx import type_number
-from .._ops.aten import is_custom, is_integer, name_of
+from .._ops.aten import is_custom
 
 
 class Reinterpreted(NamedTuple):
@@ -58,8 +58,6 @@ class DeviceSignature(Signature):
         self.creates_one_tensor = self.returned == [None] and isinstance(self.results, Layout)
         self.returned_operand = self.returned[0] if len(self.returned) == 1 else None
         """The position of the operand that is the call's only result, as with add_, or None."""
-        self.may_fail = any(is_integer(layout.dtype) for layout in operands) and not _is_total(self.op)
-        """Whether the runner may refuse the operands' elements, as indices or as divisors."""
 
         integers: list[int] = []
         created = tuple(self.created) if self.route in (Route.QUEUE, Route.VIEW) else ()
@@ -94,13 +92,6 @@ class DeviceSignature(Signature):
         if has_reinterpreted or not all(map(is_storable, dtypes)) or self.resizes_operand:
             return Route.CLIENT
         return Route.QUEUE
-
-
-def _is_total(op: Any) -> bool:
-    """Reports whether an operator is a copy or an elementwise function that accepts all integers."""
-    name = name_of(op).removeprefix("aten.").rstrip("_")
-    is_division = name in ("div", "floor_divide", "remainder", "fmod")
-    return name in ("_to_copy", "copy") or torch.Tag.pointwise in op.tags and not is_division
 
 
 def _without_integers(x: Any, integers: list[int]) -> Any:

@@ -44,12 +44,12 @@ class Recorded(NamedTuple):
         )
         return Example(batch.sizes(), recording, behaviour, frozenset(effects.traced_scalars))
 
-    def outline(self, changes: Mapping[Path, Leaf]) -> Outline:
+    def outline(self, changes: Mapping[Path, Leaf], earlier: Outline | None = None) -> Outline:
         """Returns what an audit compares. It leaves out the optimizers, because they run for every step anyway."""
         own = (path for path in changes if not any(label.startswith(".state[") for label in path))
         side_effects: dict[str, Any] = {name_of(path): repr(changes[path]) for path in own}
         side_effects["the calls of optimizers and schedulers"] = self.effects.order, self.effects.is_repeatable
-        return Outline(self.recording, side_effects, omitted=self.effects.optimizer_calls)
+        return Outline(self.recording, side_effects, self.effects.optimizer_calls, earlier)
 
 
 class _Behaviour(NamedTuple):

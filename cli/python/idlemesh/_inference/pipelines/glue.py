@@ -12,10 +12,9 @@ from torch.utils._python_dispatch import _disable_current_modes
 from ..._base.source import here
 from ..._capture.environment import WhileRecording
 from ..._capture.placeholder import Layout, Placeholder, is_stale, mark_stale, refuse, storage_id
-from ..._capture.recorder import Recorder, TracedSignature
+from ..._capture.recorder import History, Recorder
 from ..._capture.recording import LIST, TENSOR, Call, schema_of, written_tensors
 from ..._capture.scalars import require_exact
-from ..._capture.signatures import SignatureCache
 from ..._ops.aten import aten, tensors_in
 
 _MIN_REPEATED = 1 << 16  # A host tensor of this many elements is checked for zeros and repeats before it is sent.
@@ -54,8 +53,8 @@ def _has_deferred(args: Sequence[Any], kwargs: dict[str, Any]) -> bool:
 class GlueRecorder(Recorder):
     """Records only the calls that depend on a placeholder. The others run, and their results become constants."""
 
-    def __init__(self, signatures: SignatureCache[TracedSignature]) -> None:
-        super().__init__(_NoVariables(), signatures)
+    def __init__(self, history: History) -> None:
+        super().__init__(_NoVariables(), history)
         self.draw: Draw = lambda op, args, kwargs: op(*args, **kwargs)
         # A real tensor is kept here with its number once the mesh writes to it. The key is its storage.
         self._adopted: dict[Hashable, tuple[torch.Tensor, int]] = {}

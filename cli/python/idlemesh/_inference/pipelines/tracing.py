@@ -11,8 +11,7 @@ import torch
 from ..._base.errors import InvalidInput, Unsupported
 from ..._base.tree import flatten
 from ..._capture.placeholder import is_stale
-from ..._capture.recorder import TracedSignature
-from ..._capture.signatures import SignatureCache
+from ..._capture.recorder import History
 from ..weights import Weights
 from .components import Component, Trace
 from .glue import GlueRecorder, paused, recording
@@ -58,7 +57,7 @@ class PipelineTracer:
         self._components: dict[str, Component] = {}
         self._shadows: dict[str, Shadow] = {}
         self._find_networks()
-        self._signatures = SignatureCache(TracedSignature)
+        self._history = History()
         # These belong to the call in progress.
         self._current: PipelineCall
         self._flags: torch.Tensor | None = None
@@ -109,7 +108,7 @@ class PipelineTracer:
         arguments = {name: x.detach().clone() if isinstance(x, torch.Tensor) else x for name, x in arguments.items()}
         self._find_networks()
         pipeline = self._copy()
-        glue = GlueRecorder(self._signatures)
+        glue = GlueRecorder(self._history)
         if adapt:
             adapt(pipeline, glue)
         self._current = PipelineCall(glue)
