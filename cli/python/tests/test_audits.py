@@ -2,9 +2,14 @@
 
 import itertools
 import math
+import os
+import sqlite3
+import time
 import types
+from contextlib import closing
 
 import idlemesh
+import numpy as np
 import pytest
 import torch
 from idlemesh._capture.snapshot import Snapshot
@@ -118,3 +123,53 @@ def test_snapshot_registers_a_deleted_layer_again():
     del model["head"]
     snapshot.restore()
     assert list(model.state_dict()) == ["head.weight", "head.bias"]
+
+
+def read_by_name(name):
+    with open(name) as file:
+        return float(file.read())
+
+
+def read_open_file(file):
+    file.seek(0)
+    return float(next(file))
+
+
+@pytest.mark.parametrize("source", ["open", "pathlib", "size", "open file", "NumPy", "database", "clock"])
+def test_step_that_consults_the_outside_is_never_skipped(tmp_path, source):
+    path, start = tmp_path / "weight", time.monotonic()
+    weights = [1] * 5 + [22] * 4 + [1] * 3
+    path.write_text("1")
+    with open(path) as file, closing(sqlite3.connect(":memory:")) as database:
+        read = {
+            "open": lambda: read_by_name(str(path)),
+            "pathlib": lambda: float(path.read_text()),
+            "size": lambda: {1: 1.0, 2: 22.0}[os.path.getsize(path)],
+            "open file": lambda: read_open_file(file),
+            "NumPy": lambda: float(np.fromfile(str(path), sep=" ")[0]),
+            "database": lambda: float(database.execute("pragma user_version").fetchone()[0]),
+            "clock": lambda: 22.0 if math.weight < time.monotonic() else 1.0,
+        }[source]
+
+        def batches():
+            for weight in weights:
+                path.write_text(str(weight))
+                database.execute(f"pragma user_version = {weight}")
+                math.weight = start - 1 if weight > 1 else math.inf
+                yield torch.ones(())
+
+        assert losses(lambda x: x * read(), batches()) == weights
+
+
+def test_map_follows_a_file_that_its_module_reads(tmp_path):
+    class Weighted(nn.Module):
+        def forward(self, x):
+            return x * float((tmp_path / "weight").read_text())
+
+    def batches():
+        for weight in weights:
+            (tmp_path / "weight").write_text(str(weight))
+            yield torch.ones(())
+
+    weights = [1] * 4 + [2] * 2 + [1] * 2
+    assert [float(y) for y in idlemesh.map(Weighted(), batches(), progress=False)] == weights

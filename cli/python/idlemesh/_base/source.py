@@ -81,6 +81,11 @@ def is_users(file: str | None) -> bool:
     return file is not None and _author(file) is _Author.USER
 
 
+def is_library(file: str) -> bool:
+    """Reports whether a source file belongs to an installed library, other than this package and Python's own."""
+    return _author(file) is _Author.LIBRARY
+
+
 def here() -> Location:
     """Returns the innermost line of the user's code on the stack, and the library's line to which it has led."""
     return located(callers(sys._getframe(1)))

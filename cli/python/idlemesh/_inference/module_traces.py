@@ -124,13 +124,14 @@ class ModuleTraces(Generic[T]):
         self, frame: Frame, looked_up: Guards, record: Record, convert: Callable[[Recorded], T]
     ) -> Trace[_Graph, None]:
         """Records a call, and adds its trace to the cache. It converts the recording only if that is not known yet."""
-        recorded = record(frame.batch)
+        with self._cache.watching(looked_up) as accesses:
+            recorded = record(frame.batch)
         recording, contents = recorded.recording, recorded.contents()
         guards = self._cache.guards_of(looked_up, recording)
         earlier = self._cache.get(guards)
         is_known = earlier is not None and earlier.graph.contents == contents
         graph = earlier.graph if earlier is not None and is_known else _Graph(contents, convert(recorded))
-        trace = Trace(guards, graph, None, is_pure=recorded.redo is None)
+        trace = Trace(guards, graph, None, is_pure=recorded.redo is None and not accesses)
 
         retrace = functools.partial(self._retrace, self._version, record, recording)
         baseline = Baseline.of(frame, guards, recording, recorded.outline(), retrace)

@@ -1,6 +1,7 @@
 """Keeps traces under their guards, and confirms each before it is reused."""
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
 
@@ -9,8 +10,10 @@ import torch
 from .._capture.queries import outcome_of
 from .._capture.recording import Recording
 from .._dynamic_shapes.recordings import DynamicRecordings, Example, Probe
+from . import outside
 from .audit import Auditor, Baseline
 from .guards import Frame, Guards, ReadGuard
+from .outside import Access
 
 NEW_OUTCOME = "what Python reads of the batch"
 NEW_SIZES = "the batch's sizes"
@@ -93,6 +96,14 @@ class TraceCache(Generic[Graph, SideEffects]):
         """Returns the trace under some guards if it is confirmed."""
         entry = self._entry(guards)
         return None if entry is None or entry.baseline is None else entry.trace
+
+    def watching(self, guards: Guards) -> AbstractContextManager[list[Access]]:
+        """Returns the context in which to record a call. It yields a list that is empty unless the call is impure.
+
+        Watching slows Python down, so only a call that can confirm a trace is watched.
+        """
+        entry = self._entry(guards)
+        return nullcontext([]) if entry is None or entry.was_impure else outside.watching()
 
     def note_reuse(self, guards: Guards, position: int) -> None:
         """Takes note that the call at a position in the run has replayed a trace. That may start an audit."""

@@ -17,6 +17,7 @@ from .._capture.objects import Path, find, members, name_of
 from .._capture.recording import Recording
 from .._capture.snapshot import leaf_of
 from .._capture.state import State
+from .._traces.outside import Access
 
 _LONG = 60  # The warning appears only if the remaining recordings would take this many seconds.
 _UNKNOWN_LENGTH = 1000  # If the loader has no length, the warning gives the time for this many steps.
@@ -51,6 +52,11 @@ def read_by_scheduler(names: list[str]) -> Cause | None:
     if not names:
         return None
     return Cause(f"the step changes {names[0]}, which a scheduler or an optimizer can read; use its own count of steps")
+
+
+def access_outside(access: Access) -> Cause:
+    text = f"the step calls {access.function}, whose result may change; do that in the loader, and pass it in the batch"
+    return Cause(text, access.location, patience=1)
 
 
 def read_of_batch(recording: Recording) -> Cause:

@@ -59,6 +59,7 @@ class Steps:
         self._taken = 0  # This counts the steps of all phases, without previews.
         self._has_skipped = False  # This is true if a step has been replayed since the last recording.
         self._last_change: Path | None = None
+        self._last_outline: Outline | None = None
 
     def take(self, phase: Phase, function: Function, batch: Batch, seed: int) -> tuple[Step | None, dict[Path, Leaf]]:
         """Takes one step, and returns it with the changes that it and the loader have made to the objects.
@@ -179,17 +180,18 @@ class Steps:
         before, random = state.view, state.random_state()
         retrace = functools.partial(self._retrace, self._calls.retracer(function))
         backup = state.backup() if is_first and self._compares and phase in ("train", "validation") else None
-        recorded, opaque = self._call(phase, function, batch, guards.is_preview)
+        with self.traces.watching(guards) as accesses:
+            recorded, opaque = self._call(phase, function, batch, guards.is_preview)
         recording, effects, _ = recorded
         changes = difference(before.counters, state.view.counters) | effects.changes
         if phase == "epoch" and not recording.assigned:
             self._end_recording()
             return None, changes
 
-        impurity = self._impurity(recorded, random, opaque)
+        impurity = slowness.access_outside(accesses[0]) if accesses else self._impurity(recorded, random, opaque)
         if impurity is None and may_confirm and effects.calls:
             impurity = slowness.read_by_scheduler(self.optimizers.reachable_changes(before))
-        outline = recorded.outline(self._changes.since(before))
+        outline = self._last_outline = recorded.outline(self._changes.since(before), self._last_outline)
         trace = self._trace_of(phase, recorded, batch, guards, outline, is_pure=impurity is None)
         cause = impurity or self._cause_of_miss(frame, trace.guards, recording)
         if cause is not None and phase != "epoch":
