@@ -7,7 +7,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 from devices import on_mesh
-from test_operators import run
+from test_operators import Expressions, run
 from torch import nn
 
 HALVES = (torch.float16, torch.bfloat16)
@@ -131,3 +131,14 @@ def test_gradients_pass_through_float16_without_loss_scaling():
     want = local[0].weight - local[0].weight.grad
     idlemesh.train(model, loss_fn, torch.optim.SGD(model[0].parameters(), 2**30), [x], compare=False).wait()
     torch.testing.assert_close(model[0].weight, want, rtol=0.01, atol=0.01)
+
+
+def test_sum_of_squares_within_autocast_does_not_overflow():
+    def mean_square(x):
+        half = x.half()
+        with torch.autocast("cpu", torch.float16):
+            return (half.pow(2).sum() / x.numel()).float()
+
+    x = torch.full((64, 64), 10.0)
+    (got,) = idlemesh.map(Expressions({"f": (mean_square,)}), [{"f": [x]}], progress=False, compare=False)
+    assert got["f"] == 100

@@ -41,8 +41,8 @@ class Call(NamedTuple):
     """The number of each new tensor in the flattened result."""
     repeats: int | None = None
     """The index of an earlier call whose random numbers this one draws again."""
-    is_backward: bool = False
-    """Whether the call belongs to a backward pass."""
+    is_mixed: bool = False
+    """Whether the call is within autocast or a backward pass, where mixed precision may avoid 16-bit values."""
 
 
 class Backward(NamedTuple):

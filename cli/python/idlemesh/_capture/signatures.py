@@ -50,12 +50,13 @@ SEED_LIMIT = 2**62  # The seed of each random call is below this bound.
 _DATA_DEPENDENT_TAGS = {torch.Tag.data_dependent_output, torch.Tag.dynamic_output_shape}
 _MAX_SIGNATURES = 100_000
 _backward_pass = torch._C._current_graph_task_id
+_enter_autocast, _leave_autocast = torch.autocast_increment_nesting, torch.autocast_decrement_nesting
 
 CallKey = tuple[Hashable, ...]
 """Identifies a call's signature. It is flat, because hashing and comparing nested tuples would slow a script down.
 
-It has the operator's ID, the names of the keyword arguments, whether the call belongs to a backward pass, and then these
-items for the arguments in their order:
+It has the operator's ID, the names of the keyword arguments, Call.is_mixed, and then these items for the arguments in
+their order:
 
 - A tensor is a named tuple that describes it, usually its Layout.
 - A lifted number is its type, which is int or float.
@@ -87,7 +88,10 @@ class CallEncoder:
         """Returns a call's key, its tensors and its lifted numbers, of which there are none unless lifts is set."""
         # Activation checkpointing repeats forward calls within a backward pass, and enables gradients for those.
         is_backward = _backward_pass() != -1 and not torch.is_grad_enabled()
-        key: list[Any] = [id(op), (), is_backward]  # Hashing an operator would call a Python function.
+        # Autocast is turned off on the mesh, but its contexts still count their depth.
+        _enter_autocast()
+        is_in_autocast = _leave_autocast() > 0
+        key: list[Any] = [id(op), (), is_backward or is_in_autocast]  # Hashing an operator would call a Python function.
         tensors: list[Any] = []
         scalars: list[float] = []
         if kwargs:
@@ -142,7 +146,7 @@ def _decode(op: Any, key: CallKey) -> tuple[Call, list[Any]]:
 
     templates = tuple(map(template, items))
     end = len(templates) - len(names)
-    return Call(op, templates[:end], tuple(zip(names, templates[end:])), (), is_backward=bool(key[2])), operands
+    return Call(op, templates[:end], tuple(zip(names, templates[end:])), (), is_mixed=bool(key[2])), operands
 
 
 class Signature:

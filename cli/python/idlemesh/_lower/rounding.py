@@ -4,9 +4,10 @@ The result of each recorded call is rounded, as in PyTorch. These values are not
 
 - a value within a decomposition or a fused layer, which PyTorch's own kernels keep in float32 too;
 - a value that only moves elements which are rounded already;
-- a gradient that only the backward pass reads, unless a cast has made it.
+- a value that stays within autocast or the backward pass, unless a cast has made it.
 
-The mesh does not scale a loss, so a cast within the backward pass keeps the range of float32.
+Such a cast keeps the range of float32. PyTorch avoids overflow and underflow there with autocast's float32 operators
+and a scaled loss, and the mesh has neither.
 """
 
 import math
@@ -63,7 +64,7 @@ def rounding(builder: Builder, calls: Sequence[Call]) -> Iterator[None]:
 
     The graph must have no dead nodes.
     """
-    backward = {index for index, call in enumerate(calls) if call.is_backward}
+    mixed = {index for index, call in enumerate(calls) if call.is_mixed}
     casts = {index for index, call in enumerate(calls) if name_of(call.op).rstrip("_") in _CASTS}
     moved: dict[Node, _Use] = {}
     for node in reversed(list(builder.graph.nodes)):
@@ -71,7 +72,7 @@ def rounding(builder: Builder, calls: Sequence[Call]) -> Iterator[None]:
             continue
         use = _Use.NONE
         for reader in node.users:
-            use |= _use_by(reader, node, backward) | moved.get(reader, _Use.NONE)
+            use |= _use_by(reader, node, mixed) | moved.get(reader, _Use.NONE)
         if _is_move(node):
             moved[node] = use
         elif use is _Use.VISIBLE or node.meta[CALL] in casts:
@@ -100,7 +101,7 @@ def is_narrowing(node: Node) -> bool:
     return _name(node) in _CASTS and _dtype(node) in HALVES and not _is_move(node)
 
 
-def _use_by(reader: Node, node: Node, backward: Container[int]) -> _Use:
+def _use_by(reader: Node, node: Node, mixed: Container[int]) -> _Use:
     if _is_optimizers_state(node) and _name(reader) not in _CASTS:
         return _Use.NONE
     if reader.op == "output":
@@ -108,7 +109,7 @@ def _use_by(reader: Node, node: Node, backward: Container[int]) -> _Use:
     if reader.target is ROUND or node not in inputs_of(reader):
         return _Use.NONE
     own, other = node.meta[CALL], reader.meta[CALL]
-    stays = own == other or own in backward and other in backward
+    stays = own == other or own in mixed and other in mixed
     use = _Use.NONE if stays else _Use.LEAVES_CALL
     return use if _dtype(reader) is _dtype(node) else use | _Use.LEAVES_TYPE
 
