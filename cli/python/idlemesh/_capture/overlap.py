@@ -28,6 +28,11 @@ def conflicts(op: Any, operands: Sequence[Layout], written: Sequence[int]) -> li
     """Returns the pairs of operands that must not be views of the same memory. A tensor may conflict with itself."""
     name = name_of(op).removeprefix("aten.").rstrip("_")
     is_elementwise = torch.Tag.pointwise in op.tags and name not in ("fill", "masked_fill")
+    has_mask = name == "index_put" and any(x.dtype is torch.bool for x in operands[1:-1])
+    if has_mask and math.prod(operands[-1].shape) == 1:
+        return []  # PyTorch runs x[mask] = value as masked_fill.
+    if name == "copy" and len(set(operands)) == 1:
+        return []  # PyTorch skips a copy of a tensor to itself.
     outputs = itertools.combinations(written, 2) if any(arg.is_out for arg in op._schema.arguments) else ()
     pairs = [(i, j) for i, j in outputs if _overlap(operands[i], operands[j], allows_same=False)]
     for i in written:
