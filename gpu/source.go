@@ -8,6 +8,7 @@ import "embed"
 
 //go:embed array/*.go array/linalg/*.go array/internal/*/*.go internal/runner/*/*.go textfile/*.go
 //go:embed internal/selftest/*.go internal/selftest/*.txt
+//go:embed device/cpu/internal/*/*.go device/cpu/internal/*/*.s
 //go:embed device/cpu/*.go device/cpu/*.s device/internal/custom/*/*.go device/internal/custom/native/*.s
 var source embed.FS
 

@@ -117,18 +117,24 @@ func abiDocument(t *testing.T) []byte {
 		fmt.Fprintf(&b, "- `%s%s`\n", name, signature(HostFunc{Params: []byte(p), Results: []byte(r)}))
 	}
 	commandDocument(&b)
-	fmt.Fprintf(&b, "\n## Arithmetic\n\n%s\n## Kernels\n", tableComment(t))
-	for _, k := range append(slices.Clone(kernel.Specs), kernel.CustomSpec) {
+	fmt.Fprintf(&b, "\n## Arithmetic\n\n%s\n## Kernels\n", tableComment(t, "table.go", "Specs"))
+	kernelsDocument(&b, append(slices.Clone(kernel.Specs), kernel.CustomSpec))
+	fmt.Fprintf(&b, "\n## Array kernels\n\n%s", tableComment(t, "array_table.go", "ArraySpecs"))
+	kernelsDocument(&b, kernel.ArraySpecs[:])
+	return b.Bytes()
+}
+
+func kernelsDocument(b *bytes.Buffer, specs []kernel.Spec) {
+	for _, k := range specs {
 		kind := "exact on every device that passes its self-test"
 		if !k.Exact {
 			kind = "exact on CPU backends, within a tolerance on others"
 		} else if base := kernel.BaseVersion; base.Has(k.Op) && !base.IsExact(k.Op) {
 			kind = "exact on CPU backends, and since version 6 on every device that passes its self-test"
 		}
-		fmt.Fprintf(&b, "\n### %d %s\n\nSince table version %s; %s.\n\n```text\n%s\n```\n",
+		fmt.Fprintf(b, "\n### %d %s\n\nSince table version %s; %s.\n\n```text\n%s\n```\n",
 			k.Op, k.Name, k.Since, kind, k.Doc)
 	}
-	return b.Bytes()
 }
 
 func signature(f HostFunc) string {
@@ -198,19 +204,19 @@ func fields(b *bytes.Buffer, prefix string, base uintptr, t reflect.Type) {
 	}
 }
 
-// tableComment returns the doc comment of kernel.Specs without its first paragraph.
-func tableComment(t *testing.T) string {
-	f, err := parser.ParseFile(token.NewFileSet(), "../gpu/kernel/table.go", nil, parser.ParseComments)
+// tableComment returns the doc comment of a table in package kernel without its first paragraph.
+func tableComment(t *testing.T, file, name string) string {
+	f, err := parser.ParseFile(token.NewFileSet(), "../gpu/kernel/"+file, nil, parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, d := range f.Decls {
 		g, ok := d.(*ast.GenDecl)
-		if ok && g.Tok == token.VAR && g.Specs[0].(*ast.ValueSpec).Names[0].Name == "Specs" {
+		if ok && g.Tok == token.VAR && g.Specs[0].(*ast.ValueSpec).Names[0].Name == name {
 			_, text, _ := strings.Cut(g.Doc.Text(), "\n\n")
 			return text
 		}
 	}
-	t.Fatal("no comment above kernel.Specs")
+	t.Fatal("no comment above", name)
 	return ""
 }

@@ -6,6 +6,7 @@ import (
 	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/device/internal/conformance"
 	"idlemesh/gpu/device/internal/simt"
+	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
 
@@ -108,6 +109,7 @@ func (d *Device) caseGroups(short bool) []caseGroup {
 	if d.Info().Backend != "cpu" { // The other cases compare with the CPU.
 		cases = append(cases, conformance.Exact()...)
 	}
+	cases = slices.DeleteFunc(cases, func(c conformance.Case) bool { return !selftest.Has(d.b, c.Commands[0].Op) })
 	groups := plainGroups(cases)
 	if _, ok := d.b.(tunable); ok {
 		for _, name := range simt.FastNames() {
@@ -139,6 +141,11 @@ func plainGroups(cases []conformance.Case) (groups []caseGroup) {
 	}
 	for _, s := range kernel.Specs {
 		groups = append(groups, caseGroup{kernel: s.Name, cases: byName[s.Name]})
+	}
+	for _, s := range kernel.ArraySpecs {
+		if cases := byName[s.Name]; cases != nil {
+			groups = append(groups, caseGroup{kernel: s.Name, cases: cases})
+		}
 	}
 	if lists := byName[commandLists]; lists != nil {
 		groups = append(groups, caseGroup{kernel: commandLists, cases: lists})

@@ -78,7 +78,7 @@ func TestConformNamesTheWrongFastKernel(t *testing.T) {
 			t.Errorf("%+v", v)
 		}
 	}
-	if want := len(kernel.Specs) + 1 + len(simt.FastNames()); len(verdicts) != want {
+	if want := len(kernel.AllSpecs()) + 1 + len(simt.FastNames()); len(verdicts) != want {
 		t.Errorf("%d verdicts, want %d", len(verdicts), want)
 	}
 }

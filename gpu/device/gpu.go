@@ -18,6 +18,7 @@ import (
 	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/device/opencl"
 	"idlemesh/gpu/device/simgpu"
+	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
 
@@ -126,6 +127,9 @@ func New(b Backend, quota uint64) *Device {
 
 // Info describes the device.
 func (d *Device) Info() kernel.Info { return d.b.Info() }
+
+// HasArrayKernels reports whether the device has the kernels of kernel.ArraySpecs, which need float64.
+func (d *Device) HasArrayKernels() bool { return selftest.Has(d.b, kernel.ArrayMap) }
 
 // Quota returns the maximum number of bytes that all sessions together can allocate.
 func (d *Device) Quota() uint64 { return d.maxQuota }

@@ -1,6 +1,7 @@
 package device
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -10,7 +11,26 @@ import (
 	"idlemesh/gpu/profile"
 )
 
-// kernelTotals holds the sums over a profiled session's commands with one kernel.
+// A profileRow names the commands that a profile counts together.
+type profileRow struct {
+	op        kernel.Op
+	isFloat64 bool
+}
+
+func rowOf(c *kernel.Command) profileRow { return profileRow{c.Op, c.IsFloat64()} }
+
+func (r profileRow) name() string {
+	if r.isFloat64 {
+		return kernel.Find(r.op).Name + " f64"
+	}
+	return kernel.Find(r.op).Name
+}
+
+func compareRows(a, b profileRow) int {
+	return cmp.Or(cmp.Compare(a.op, b.op), cmp.Compare(a.name(), b.name()))
+}
+
+// kernelTotals holds the sums over a profiled session's commands of one row.
 type kernelTotals struct {
 	calls, picos uint64
 	cost         kernel.Cost
@@ -22,7 +42,7 @@ type kernelTotals struct {
 func (s *Session) StartProfile() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.totals = map[kernel.Op]*kernelTotals{}
+	s.totals = map[profileRow]*kernelTotals{}
 }
 
 // Profile waits for the submitted commands, and returns the sums since StartProfile. It also works after Close.
@@ -30,28 +50,28 @@ func (s *Session) Profile() (kernels []profile.Kernel) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.d.await(&s.share, allEvents) // The error has gone to the OnFault callback.
-	for _, op := range slices.Sorted(maps.Keys(s.totals)) {
-		t := s.totals[op]
+	for _, row := range slices.SortedFunc(maps.Keys(s.totals), compareRows) {
+		t := s.totals[row]
 		kernels = append(kernels, profile.Kernel{
-			Name: kernel.Find(op).Name, Calls: t.calls, Busy: time.Duration(t.busy.Load()),
+			Name: row.name(), Calls: t.calls, Busy: time.Duration(t.busy.Load()),
 			Work: t.picos / 1000, FLOP: t.cost.FLOP, Bytes: t.cost.Bytes,
 		})
 	}
 	return kernels
 }
 
-// profileChunkLocked shortens the chunk cmds[from:to] to its leading commands with one kernel, and counts them. It
+// profileChunkLocked shortens the chunk cmds[from:to] to its leading commands of one row, and counts them. It
 // returns their end, their cost, and the counter of their device time.
 func (s *Session) profileChunkLocked(cmds []kernel.Command, from, to int) (int, kernel.Cost, *atomic.Uint64) {
-	op := cmds[from].Op
+	row := rowOf(&cmds[from])
 	end := from + 1
-	for end < to && cmds[end].Op == op {
+	for end < to && rowOf(&cmds[end]) == row {
 		end++
 	}
-	t := s.totals[op]
+	t := s.totals[row]
 	if t == nil {
 		t = &kernelTotals{}
-		s.totals[op] = t
+		s.totals[row] = t
 	}
 	cost, picos, _ := s.check.List(cmds[from:end], s.ref) // The list has been validated.
 	t.calls += uint64(end - from)

@@ -56,7 +56,7 @@ type Session struct {
 	unread  bool  // a ReadLater may be incomplete
 	readErr error // first failure to complete one
 
-	totals map[kernel.Op]*kernelTotals // nil unless the session is profiled
+	totals map[profileRow]*kernelTotals // nil unless the session is profiled
 }
 
 type cacheEntry struct {

@@ -52,6 +52,9 @@ func (r Reference) For(c *Command) Reference {
 	if r.Kernels < 6 {
 		return r
 	}
+	if c.IsFloat64() {
+		r.FLOPS /= Float64Slowdown
+	}
 	switch c.Op {
 	case GemmGGUF, GemmGrouped:
 		if c.B.Type.Format().Group > 0 && (c.Op == GemmGrouped || !c.InLanes()) {

@@ -401,6 +401,9 @@ func Find(op Op) *Spec {
 	if op == Custom {
 		return &CustomSpec
 	}
+	if op.IsArray() {
+		return &ArraySpecs[op-ArrayMap]
+	}
 	if int(op) >= len(tableIndex) || tableIndex[op] == 0 {
 		return nil
 	}

@@ -8,11 +8,22 @@ type Version uint8
 
 // The zero Version stands for BaseVersion.
 const (
-	BaseVersion   Version = 5 // the oldest version, which stored jobs, snapshots and bills still name
-	LatestVersion Version = 8
-	// CustomVersion is the first version with Custom. Providers may decline it, so only modules that need it ask for it.
+	BaseVersion Version = 5 // the oldest version, which stored jobs, snapshots and bills still name
+	// CustomVersion is version 7 with Custom. Providers may decline that kernel, so only modules that need it ask for it.
 	CustomVersion Version = 8
+	// ArrayVersion is version 7 with the array kernels, which need a device that has float64.
+	ArrayVersion Version = 9
+	// WithCustom is added to a later version than CustomVersion if the run has Custom too.
+	WithCustom    Version = 1 << 7
+	LatestVersion         = ArrayVersion | WithCustom
 )
+
+// NeedsArrayKernels ends the error of a module that lacks ArrayVersion. A job gets that version only if its module
+// contains this text.
+const NeedsArrayKernels = "needs the array kernels of table version 9"
+
+// Number returns the version without WithCustom.
+func (v Version) Number() Version { return v &^ WithCustom }
 
 // mapImport is the module and the name of the host function that runs an own kernel, as an import encodes them.
 const mapImport = "\x0bmesh_gpu_v1\x03map\x00"
@@ -30,10 +41,20 @@ func RequireVersion6() {}
 // RequireVersion7 does nothing, because every new job has that version.
 func RequireVersion7() {}
 
-// RequestedVersion returns the version that a new job of a module gets. That is CustomVersion if the module imports the
-// host function map, and otherwise the last version before it, which has all built-in kernels.
+// RequestedVersion returns the version that a new job of a module gets. It has Custom if the module imports the host
+// function map, and the array kernels if the module contains NeedsArrayKernels.
 func RequestedVersion(module []byte) Version {
-	if bytes.Contains(module, []byte(mapImport)) {
+	return VersionWith(bytes.Contains(module, []byte(mapImport)), bytes.Contains(module, []byte(NeedsArrayKernels)))
+}
+
+// VersionWith returns the version that has all kernels of Specs, and the given ones that a device may lack.
+func VersionWith(custom, arrays bool) Version {
+	switch {
+	case custom && arrays:
+		return ArrayVersion | WithCustom
+	case arrays:
+		return ArrayVersion
+	case custom:
 		return CustomVersion
 	}
 	return CustomVersion - 1
@@ -41,8 +62,11 @@ func RequestedVersion(module []byte) Version {
 
 // Has reports whether op is a kernel of version v.
 func (v Version) Has(op Op) bool {
+	if op == Custom {
+		return v == CustomVersion || v&WithCustom != 0
+	}
 	s := Find(op)
-	return s != nil && Version(s.Since[0]-'0') <= max(v, BaseVersion)
+	return s != nil && Version(s.Since[0]-'0') <= max(v.Number(), BaseVersion)
 }
 
 // HasType reports whether the kernels of version v know the element type t, if any version does.

@@ -1,6 +1,20 @@
 package cpu
 
-import "math"
+import (
+	"math"
+
+	"idlemesh/gpu/device/cpu/internal/fma32"
+)
+
+func fma(x, y, z float32) float32 { return fma32.FMA(x, y, z) }
+
+// canon returns v, replacing any NaN with the canonical NaN 0x7fc00000.
+func canon(v float32) float32 {
+	if v != v {
+		return math.Float32frombits(0x7fc00000)
+	}
+	return v
+}
 
 // exp computes e^x with the exact steps in kernel.Specs, so that every CPU gives the same bits. math.Exp differs
 // between architectures.

@@ -3,6 +3,7 @@ package cpu
 import (
 	"math"
 
+	"idlemesh/gpu/device/cpu/internal/fma32"
 	"idlemesh/gpu/kernel"
 )
 
@@ -308,9 +309,9 @@ func dotPanel(acc *[panelCols]float32, a []float32, step int, panel []float64) {
 		x, q := float64(a[at]), (*[panelCols]float64)(panel)
 		p0, p1, p2, p3 := x*q[0], x*q[1], x*q[2], x*q[3]
 		t0, t1, t2, t3 := p0+s0, p1+s1, p2+s2, p3+s3
-		if mayDoubleRound(t0) || mayDoubleRound(t1) || mayDoubleRound(t2) || mayDoubleRound(t3) {
-			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)),
-				float64(roundToOdd(p3, s3))
+		if fma32.MayDoubleRound(t0) || fma32.MayDoubleRound(t1) || fma32.MayDoubleRound(t2) || fma32.MayDoubleRound(t3) {
+			s0, s1 = float64(fma32.RoundToOdd(p0, s0)), float64(fma32.RoundToOdd(p1, s1))
+			s2, s3 = float64(fma32.RoundToOdd(p2, s2)), float64(fma32.RoundToOdd(p3, s3))
 		} else {
 			s0, s1, s2, s3 = float64(float32(t0)), float64(float32(t1)), float64(float32(t2)), float64(float32(t3))
 		}
@@ -335,9 +336,9 @@ func (p *matmul) dotUnpacked(acc *[panelCols]float32, i, j, k0, k1 int) {
 		x := float64(a[k*step])
 		p0, p1, p2, p3 := x*float64(b0[k]), x*float64(b1[k]), x*float64(b2[k]), x*float64(b3[k])
 		t0, t1, t2, t3 := p0+s0, p1+s1, p2+s2, p3+s3
-		if mayDoubleRound(t0) || mayDoubleRound(t1) || mayDoubleRound(t2) || mayDoubleRound(t3) {
-			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)),
-				float64(roundToOdd(p3, s3))
+		if fma32.MayDoubleRound(t0) || fma32.MayDoubleRound(t1) || fma32.MayDoubleRound(t2) || fma32.MayDoubleRound(t3) {
+			s0, s1 = float64(fma32.RoundToOdd(p0, s0)), float64(fma32.RoundToOdd(p1, s1))
+			s2, s3 = float64(fma32.RoundToOdd(p2, s2)), float64(fma32.RoundToOdd(p3, s3))
 		} else {
 			s0, s1, s2, s3 = float64(float32(t0)), float64(float32(t1)), float64(float32(t2)), float64(float32(t3))
 		}

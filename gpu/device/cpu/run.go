@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"idlemesh/gpu/device/cpu/internal/ndarray"
 	"idlemesh/gpu/kernel"
 )
 
@@ -20,6 +21,7 @@ type call struct {
 	scratch      *sync.Pool
 	group        *commandGroup // group that this call belongs to
 	own          *ownKernels
+	arrays       *ndarray.Runner
 
 	prepacked bool // b holds panels; see layout
 	upcoming  upcoming
@@ -116,6 +118,10 @@ func (o *call) run() error {
 		kernel.AttentionBack, kernel.SGD, kernel.AdamW, kernel.ClipNorm, kernel.RMSNormBackData:
 		o.train(m, n)
 	default:
+		if o.c.Op.IsArray() {
+			o.runArray()
+			return nil
+		}
 		return o.runToken(m, n)
 	}
 	return nil

@@ -16,7 +16,7 @@ import (
 // The kernels are compiled to PTX for the oldest supported GPU, and the driver JIT-compiles that for newer ones.
 // The order of clang's instructions varies between machines, so kernels.sum identifies the sources of the PTX.
 //
-//go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -Xclang -target-feature -Xclang +ptx65 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o kernels.ptx ../internal/simt/kernels/fast.cl && gzip -9nf kernels.ptx"
+//go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -Xclang -target-feature -Xclang +ptx65 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o kernels.ptx ../internal/simt/kernels/cuda.cl && gzip -9nf kernels.ptx"
 //go:generate sh -c "(cd ../internal/simt/kernels && sha256sum *.cl) > kernels.sum"
 
 //go:embed kernels.ptx.gz

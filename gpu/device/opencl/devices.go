@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
+	"strings"
 	"unsafe"
 
 	"idlemesh/gpu/device/internal/simt"
@@ -22,7 +24,8 @@ type Device struct {
 	maxObject    uint64 // bytes in one memory object, a multiple of 4
 	maxGroup     uint64 // threads per work-group
 	exactDivide  bool   // the compiler can round division and square roots correctly
-	fastKernels  bool   // Tests set this to run the portable twins of the fast CUDA kernels under other implementations.
+	hasDoubles   bool
+	fastKernels  bool // Tests set this to run the portable twins of the fast CUDA kernels under other implementations.
 
 	lackedForOwnKernels string // empty if the device can run them
 }
@@ -75,6 +78,7 @@ func describe(platform string, get func(property uintptr) []byte) Device {
 	d.maxObject = number(get(deviceMaxMemAllocSize)) &^ 3
 	d.maxGroup = min(number(get(deviceMaxWorkGroupSize)), number(get(deviceMaxWorkItemSizes)))
 	d.exactDivide = fp&fpCorrectDivideAndSqrt != 0
+	d.hasDoubles = slices.Contains(strings.Fields(text(get(deviceExtensions))), "cl_khr_fp64")
 	d.lackedForOwnKernels = lackedForOwnKernels(text(get(deviceExtensions)), fp)
 	var major, minor int
 	_, _ = fmt.Sscanf(version, "OpenCL %d.%d", &major, &minor) // A malformed version counts as too old.

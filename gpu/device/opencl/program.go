@@ -73,6 +73,9 @@ func (b *Backend) build(p *program) (err error) {
 	if b.device.fastKernels {
 		kernels = simt.FastSource()
 	}
+	if !b.LacksArrayKernels() {
+		kernels += simt.ArraySource()
+	}
 	p.id, err = b.buildSource(fmt.Sprintf(preamble, p.groupSize) + kernelStart.ReplaceAllString(kernels, "$0 PROLOGUE"))
 	if err != nil {
 		return err
@@ -86,6 +89,9 @@ func (b *Backend) build(p *program) (err error) {
 	}
 	return b.checkGroupSize(p)
 }
+
+// LacksArrayKernels reports whether the device has no double precision.
+func (b *Backend) LacksArrayKernels() bool { return !b.device.hasDoubles }
 
 // checkGroupSize looks for a kernel that needs so many registers that its work-groups must be smaller than the device
 // allows. A limit that also applies to the simplest kernel is ignored, because Mesa 22 reports 32 for them all.

@@ -21,6 +21,12 @@ type Device interface {
 	Launch(stop <-chan struct{}, cmds []kernel.Command) error
 }
 
+// Has reports whether a device has a kernel. One without double precision lacks the array kernels.
+func Has(d Device, op kernel.Op) bool {
+	limited, ok := d.(interface{ LacksArrayKernels() bool })
+	return !op.IsArray() || !ok || !limited.LacksArrayKernels()
+}
+
 // Present asks Case.Add to create an operand that is optional.
 var Present = kernel.Operand{Buffer: math.MaxUint32}
 
@@ -71,7 +77,8 @@ func (c *Case) Commands() []kernel.Command { return c.cmds }
 
 func writesC(op kernel.Op) bool {
 	return op == kernel.KVAppend || op == kernel.TopK || op == kernel.SGD || op == kernel.AdamW || op == kernel.GroupBy ||
-		op == kernel.CausalConv || op == kernel.DeltaRule
+		op == kernel.CausalConv || op == kernel.DeltaRule || op == kernel.ArrayFFT || op == kernel.ArrayLU ||
+		op == kernel.ArrayQR
 }
 
 func operands(c *kernel.Command) [4]*kernel.Operand {

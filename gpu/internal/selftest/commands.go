@@ -80,8 +80,9 @@ func ExactCommands() []kernel.Command {
 	all = append(all, expertCommands()...)
 	all = append(all, rotatedCommands()...)
 	all = append(all, sdpaCommands()...)
-	return append(all, kernel.Command{Op: kernel.RMSNormBackData, M: 2, N: 70, B: Present},
+	all = append(all, kernel.Command{Op: kernel.RMSNormBackData, M: 2, N: 70, B: Present},
 		kernel.Command{Op: kernel.Rotary, M: 2, N: 3, K: 2, L: 70})
+	return append(all, arrayCommands()...)
 }
 
 func withSinks(c kernel.Command) kernel.Command {
@@ -180,6 +181,8 @@ func Describe(c kernel.Command) string {
 	format := c.A.Type.Format().Name + c.B.Type.Format().Name
 	if c.Op == kernel.KVPack {
 		name += "," + c.Dst.Type.Format().Name
+	} else if c.Op.IsArray() {
+		name += fmt.Sprintf(",types=%d/%d", c.Dst.Type, c.A.Type)
 	} else if format != "" {
 		name += "," + format
 	}

@@ -55,7 +55,7 @@ func cpuCommands() []kernel.Command {
 	}
 	all := slices.DeleteFunc(ExactCommands(), func(c kernel.Command) bool { return !slices.Contains(shared, c.Op) })
 	return slices.Concat(cpuWeightMatmuls(), cpuFloatMatmuls(), cpuRowCommands(), cpuImageCommands(), all,
-		cpuWholeVectorCommands(), cpuArrayCommands())
+		cpuWholeVectorCommands(), cpuArrayCommands(), arrayCommands())
 }
 
 // cpuArrayCommands returns commands for the kernels of expressions and casts. A program of one operation has a kernel

@@ -24,6 +24,9 @@ func Verify(d Device) error {
 	var wrong []string
 	want := strings.SplitAfter(golden, "\n")
 	for i, c := range ExactCommands() {
+		if !Has(d, c.Op) {
+			continue
+		}
 		got, err := goldenLine(d, c)
 		if err != nil {
 			return fmt.Errorf("self-test of %s: %w", Describe(c), err)

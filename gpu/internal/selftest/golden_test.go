@@ -67,7 +67,7 @@ func TestAssemblyKernelsReproduceTheirGoldenVectors(t *testing.T) {
 
 func TestEveryExactKernelHasAGoldenVector(t *testing.T) {
 	copies := []kernel.Op{kernel.Fill, kernel.Copy, kernel.Transpose, kernel.KVAppend}
-	for _, s := range kernel.Specs {
+	for _, s := range kernel.AllSpecs() {
 		has := slices.ContainsFunc(selftest.ExactCommands(), func(c kernel.Command) bool { return c.Op == s.Op })
 		if has != (s.Exact && !slices.Contains(copies, s.Op)) {
 			t.Errorf("%s: exact is %v, and having a golden vector is %v", s.Name, s.Exact, has)

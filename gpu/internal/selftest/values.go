@@ -2,6 +2,7 @@ package selftest
 
 import (
 	"encoding/binary"
+	"math"
 
 	"idlemesh/gpu/kernel"
 )
@@ -18,6 +19,9 @@ const (
 	Zeros
 	// Special values are ordinary, with a few infinities, NaNs, zeros and extremes.
 	Special
+	// Wild values have any magnitude, and many are zeros, extremes or small whole numbers. Only the types of the array
+	// kernels have them.
+	Wild
 )
 
 // A splitMix is the generator SplitMix64. Golden vectors depend on its output, so the standard library's is not used.
@@ -35,10 +39,18 @@ func (s *splitMix) next() uint64 {
 func generate(n uint64, v Values, t kernel.DType, padding, size int) []byte {
 	rng, data := splitMix(n), make([]byte, padding+size)
 	blockWords, isWeight := t.BlockWords(), t.Format().Elements > 0
+	if t.ElementSize() == 8 {
+		for i := range size / 8 {
+			binary.LittleEndian.PutUint64(data[padding+8*i:], longWord(&rng, v, t, n))
+		}
+		return data
+	}
 	for i := range size / 4 {
 		r := rng.next()
 		word := uint32(r)
 		switch {
+		case t == kernel.F32 && v == Wild:
+			word = math.Float32bits(float32(wildFloat(&rng)))
 		case t == kernel.F32:
 			word = float(r, v, n)
 		case t == kernel.I32: // These are row and page numbers, of which some are out of range.
@@ -56,6 +68,49 @@ func generate(n uint64, v Values, t kernel.DType, padding, size int) []byte {
 		limitExponents(data[padding:], v)
 	}
 	return data
+}
+
+// longWord returns an element of 8 bytes for the n-th operand. Half of the integers are small enough for positions.
+func longWord(rng *splitMix, v Values, t kernel.DType, n uint64) uint64 {
+	const extraBits, exponentMask = 52 - 23, 0x7ff << 52
+	r := rng.next()
+	switch {
+	case t != kernel.F64 && r%2 == 0:
+		return rng.next()%12 - 6
+	case t != kernel.F64:
+		return uint64(int64(rng.next()) >> (r >> 1 % 64))
+	case v == Wild:
+		return math.Float64bits(wildFloat(rng))
+	}
+	single := float(r, v, n)
+	x := math.Float64frombits(0x7ff8000000012345) // Processors differ in the NaN that a conversion gives.
+	if f := math.Float32frombits(single); f == f {
+		x = float64(f)
+	}
+	if x == 0 || math.IsInf(x, 0) {
+		return math.Float64bits(x)
+	}
+	word := math.Float64bits(x) | rng.next()%(1<<extraBits)
+	if math.Abs(x) < 0x1p-126 {
+		return word &^ exponentMask
+	}
+	return word
+}
+
+func wildFloat(rng *splitMix) float64 {
+	edges := [...]float64{
+		0, 1, 0.5, 2.5, math.Inf(1), math.NaN(), math.MaxFloat64, math.SmallestNonzeroFloat64, 0x1p-140, 1 << 31, 1 << 32,
+		1 << 63, 1 << 64, 709.9, 745,
+	}
+	r, x := rng.next(), math.Float64frombits(rng.next())
+	switch r % 4 {
+	case 0:
+		return math.Copysign(edges[r>>2%uint64(len(edges))], x)
+	case 1:
+		return x
+	}
+	fraction, _ := math.Frexp(x)
+	return math.Ldexp(fraction, int(r>>8%[...]uint64{2: 16, 3: 80}[r%4])-8)
 }
 
 // limitExponents keeps the scales of MXFP4 blocks near one, or for Tiny values near the subnormal ones. Random

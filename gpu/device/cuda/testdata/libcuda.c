@@ -84,7 +84,7 @@ static cl_int build_program(void) {
   char *source;
   size_t size;
   FILE *text = open_memstream(&source, &size);
-  append_source(text, "fast.cl"), fclose(text);
+  append_source(text, "cuda.cl"), fclose(text);
   program = clCreateProgramWithSource(cl, 1, (const char **)&source, 0, 0), free(source);
   return clBuildProgram(program, 1, &device, "", 0, 0);
 }

@@ -24,6 +24,7 @@ func Exact() (all []Case) {
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0x1p-8, c))
 	}
+	all = append(all, Arrays()...)
 	layers := []*selftest.Case{layer(1), layer(7), rotatedLayers(), rotatedResults()}
 	layers = append(layers, adaptedLayers()...)
 	return append(all, lists(append(layers, batchCases()...))...)

@@ -33,7 +33,7 @@ func inPasses(passes, steps uint64) depth {
 func (p *Plan) depthOf(name string) depth {
 	categories := [...]func(*Plan, string) (depth, bool){
 		(*Plan).elementDepth, (*Plan).matmulDepth, (*Plan).rowDepth, (*Plan).attentionDepth, (*Plan).imageDepth,
-		(*Plan).samplingDepth, (*Plan).sdpaDepth,
+		(*Plan).samplingDepth, (*Plan).sdpaDepth, (*Plan).arrayDepth,
 	}
 	for _, estimate := range categories {
 		if d, ok := estimate(p, name); ok {

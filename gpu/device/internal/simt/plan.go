@@ -1,8 +1,9 @@
 // Package simt holds the kernels that the CUDA and OpenCL backends share, and plans their launches.
 //
-// The kernels are written in OpenCL C 1.2, without double precision. The plain kernels run on any device, and
-// give the bits that kernel.Specs specifies for every exact kernel. The fast kernels use NVIDIA's warp instructions,
-// and a Tuner decides which of them a device runs. A Plan and a Tuner are not safe for concurrent use.
+// The kernels are written in OpenCL C 1.2, and only the array kernels use double precision. The plain kernels run
+// on any device, and give the bits that kernel.Specs specifies for every exact kernel. The fast kernels use NVIDIA's
+// warp instructions, and a Tuner decides which of them a device runs. A Plan and a Tuner are not safe for concurrent
+// use.
 package simt
 
 import (
@@ -120,6 +121,10 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 	name := entryPoints[c.Op]
 	if name == "" {
 		name = kernel.Find(c.Op).Name
+	}
+	if c.Op.IsArray() {
+		p.array(name)
+		return
 	}
 	m, n, k, l := uint64(c.M), uint64(c.N), uint64(c.K), uint64(c.L)
 	switch c.Op {

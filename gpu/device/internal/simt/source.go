@@ -16,6 +16,9 @@ func Source() string { return expand("all.cl") }
 // FastSource is like Source, but includes the fast kernels.
 func FastSource() string { return expand("fast.cl") }
 
+// ArraySource returns the source of the array kernels. It must follow one of the others.
+func ArraySource() string { return expand("arrays.cl") }
+
 var definition = regexp.MustCompile(`(?m)^(?:KERNEL|BATCH_KERNEL|EACH_FORMAT)\((\w+)\)|\bANY_VARIANT\((\w+), x\.\w\)`)
 
 // KernelNames lists the kernels that a source defines outside PTX.

@@ -141,7 +141,7 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
 #define PRODUCT                                                                                            \
   (HAS(hi) ? (u64)((is_signed ? (__int128)(s64)I(a) * (s64)I(b) : (unsigned __int128)I(a) * I(b)) >> bits) \
            : I(a) * I(b))
-  if (has_double(in)) SET(execute_double(in, a[l], b[l]))
+  if (has_double(in)) SET(execute_double(in, a[l], b[l], c[l]))
   switch (in->op) {
     case op_mov:
       if (in->listed == -2) SET(a[l] & ones(bits / 2) | b[l] << bits / 2)
@@ -221,10 +221,7 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
     case op_selp:
       SET(c[l] & 1 ? a[l] : b[l])
     case op_setp: {
-      // Bits 0 to 3 give the result for less, equal, greater and unordered operands.
-      static const int truth[] = {2, 5, 1, 3, 4, 6, 10, 13, 9, 11, 12, 14, 7, 8};
-      if (in->count != 3 || !(in->modifiers & ones(14))) break;
-      int table = truth[__builtin_ctzl(in->modifiers)];
+      int table = comparison_table(in);
       if (real) SET(table >> (F(a) < F(b) ? 0 : F(a) == F(b) ? 1 : F(a) > F(b) ? 2 : 3))
       SET(table >> (1 + LESS(b, a) - LESS(a, b)))
     }
