@@ -21,6 +21,7 @@ const (
 	LevelState                     // gateways and keepers can recompute tasks with device requests or kernel table 7
 	LevelDelivery                  // pay follows the delivery of evidence, and is then final
 	LevelTeam                      // a mesh can be a team, in which nothing costs anything
+	LevelArrays                    // gateways and keepers can recompute tasks that use version 9 of the kernel table
 )
 
 // LevelBilling is the level from which a settlement pays exactly the price of its receipt, rounded up, providers have a
@@ -45,7 +46,7 @@ func (l Level) IsRetired() bool { return l < OldestLevel }
 func (l Level) HoldsDrawnPay() bool { return l >= LevelDelivery }
 
 // LatestLevel is the highest feature level that this release supports.
-const LatestLevel = LevelTeam
+const LatestLevel = LevelArrays
 
 // FeatureLevel returns m's level, which is LevelBase if m names none.
 func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }
@@ -94,6 +95,7 @@ const (
 	FeatureOpenKernels                         // runs own kernels for all tenants; the market asks for it, and no job
 	FeatureLargeOutputs                        // keeps the files that exceed a worker's memory on its disk
 	FeatureWholeLogs                           // counts a module's log as output, and drops none of its lines or metrics
+	FeatureArrayKernels                        // has version 9 of the kernel table, and float64 on all its devices
 )
 
 // AllFeatures holds the features that every provider of this release has.

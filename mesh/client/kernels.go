@@ -6,6 +6,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
 )
 
 // KernelVersion returns the version of the kernel table that a job of the module would get.
@@ -35,9 +36,35 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 		r.Needs.Features |= record.FeatureWholeLogs
 	}
 	r.Needs.Features |= record.FeatureKernels6 | record.FeatureKernels7
-	if kernel.RequestedVersion(r.Module) == kernel.CustomVersion {
+	version := kernel.RequestedVersion(r.Module)
+	if version.Has(kernel.Custom) {
 		r.Needs.Features |= record.FeatureOwnKernels
 	}
+	if version.Has(kernel.ArrayMap) {
+		r.Needs.Features |= record.FeatureArrayKernels
+	}
+	if r.Needs.Features&record.FeatureArrayKernels != 0 {
+		if err := c.requireArrayKernels(ctx); err != nil {
+			return err
+		}
+	}
 	c.chooseExactness(ctx, r)
+	return nil
+}
+
+// requireArrayKernels returns an error if a gateway or a keeper may lack the array kernels, because its check would
+// refute a right result. A mesh need not raise its level if all of them have the kernels.
+func (c *Client) requireArrayKernels(ctx context.Context) error {
+	if level, err := c.Level(ctx); err != nil || level >= record.LevelArrays {
+		return err
+	}
+	for _, member := range c.greetKeepersAndGateways(ctx) {
+		if member.Supports < record.LevelArrays {
+			return &wire.Error{
+				Code: wire.Invalid, Text: "a module with arrays needs feature level 10, or gateways and keepers that all have it",
+				Next: "have the operator upgrade them and run meshctl mesh upgrade",
+			}
+		}
+	}
 	return nil
 }

@@ -23,26 +23,27 @@ type MemberRelease struct {
 	Supports record.Level  `json:"supports_level"` // zero if the member does not respond
 }
 
-// Releases returns the release of every keeper and gateway, and of every provider that a gateway lists. It waits for
-// a gateway that has just started to hear from its providers. A gateway whose list breaks off counts as not responding.
-func (c *Client) Releases(ctx context.Context) []MemberRelease {
-	m := c.Mesh().Value
-	members := map[record.NodeID]*MemberRelease{}
-	add := func(id record.NodeID, role string) *MemberRelease {
-		if members[id] == nil {
-			members[id] = &MemberRelease{Node: id}
-		}
-		r := members[id]
-		if !slices.Contains(r.Roles, role) {
-			r.Roles = append(r.Roles, role)
-		}
-		return r
+// A roster holds the releases of members.
+type roster map[record.NodeID]*MemberRelease
+
+func (members roster) add(id record.NodeID, role string) *MemberRelease {
+	if members[id] == nil {
+		members[id] = &MemberRelease{Node: id}
 	}
+	r := members[id]
+	if !slices.Contains(r.Roles, role) {
+		r.Roles = append(r.Roles, role)
+	}
+	return r
+}
+
+func (c *Client) greetKeepersAndGateways(ctx context.Context) roster {
+	m, members := c.Mesh().Value, roster{}
 	for _, k := range m.Keepers {
-		add(k.Key.ID(), "keeper")
+		members.add(k.Key.ID(), "keeper")
 	}
 	for _, g := range m.Gateways {
-		add(g.Key.ID(), "gateway")
+		members.add(g.Key.ID(), "gateway")
 	}
 	var wg sync.WaitGroup
 	for id, r := range members {
@@ -56,6 +57,13 @@ func (c *Client) Releases(ctx context.Context) []MemberRelease {
 		})
 	}
 	wg.Wait()
+	return members
+}
+
+// Releases returns the release of every keeper and gateway, and of every provider that a gateway lists. It waits for
+// a gateway that has just started to hear from its providers. A gateway whose list breaks off counts as not responding.
+func (c *Client) Releases(ctx context.Context) []MemberRelease {
+	members := c.greetKeepersAndGateways(ctx)
 	for _, id := range c.allGateways() {
 		if members[id].Supports == 0 {
 			continue // The gateway does not respond.
@@ -63,7 +71,7 @@ func (c *Client) Releases(ctx context.Context) []MemberRelease {
 		for p, err := range wire.Stream(ctx, c.endpoint, id, wire.Releases, wire.ReleasesRequest{}) {
 			switch {
 			case err == nil:
-				r := add(p.Node, "provider")
+				r := members.add(p.Node, "provider")
 				r.Supports = max(r.Supports, p.Supports)
 			case members[id].Supports >= record.LatestLevel: // A gateway that is too old must still be reported as such.
 				members[id].Supports = 0

@@ -17,33 +17,34 @@ type Reason uint8
 // These are the reasons for excluding a candidate. Avoided, Busy, Later and Untested are temporary, so a task that
 // meets only those waits instead of failing.
 const (
-	Stale         Reason = iota + 1 // the advert has expired
-	WrongNode                       // not the node in Needs.Node
-	WrongRegion                     // outside Needs.Region
-	WrongTier                       // the owner does not sell the job's tier
-	WrongModel                      // the GPU does not match Needs.Model
-	TooSmall                        // less memory than Needs.VRAM
-	Simulated                       // a simulated device, which this mesh does not allow
-	NoWindow                        // The node has no availability window long enough for the task plus a safety margin.
-	TooFar                          // the RTT is unknown or above Needs.MaxRTT or Nearby.Max
-	Unreliable                      // The node's reliability is below Needs.Reliability.
-	TooExpensive                    // the score exceeds the job's price ceiling
-	Declined                        // the owner's policy rejects this job
-	OtherOffer                      // the bid does not match the node's advert
-	Avoided                         // An earlier attempt of this task was lost on this node.
-	Busy                            // no slot is free
-	Later                           // The node has a long enough window, but it opens later (before the job expires).
-	Outdated                        // The node's release lacks a feature that the task requires.
-	TooFewGPUs                      // The node has fewer devices than Needs.GPUs.
-	Untested                        // The job depends on a claim that has yet to be tested.
-	Untestable                      // The job depends on a claim that no test can support.
-	Refuted                         // A test has refuted the device's speed or identity, or a claim that the job needs.
-	LacksBadge                      // The node lacks the badge that the job or its tier requires.
-	WeakIsolation                   // The node's isolation grade is below the job's.
-	NotListed                       // Neither the node nor its owner is among the job's providers.
-	Inexact                         // The job needs an exact device, and the node has one that has not proved to be.
-	NoOwnKernels                    // The job has own kernels, and the node's release or device cannot run them.
-	KernelsClosed                   // The job has own kernels, which the node runs only for its owner.
+	Stale          Reason = iota + 1 // the advert has expired
+	WrongNode                        // not the node in Needs.Node
+	WrongRegion                      // outside Needs.Region
+	WrongTier                        // the owner does not sell the job's tier
+	WrongModel                       // the GPU does not match Needs.Model
+	TooSmall                         // less memory than Needs.VRAM
+	Simulated                        // a simulated device, which this mesh does not allow
+	NoWindow                         // The node has no availability window long enough for the task plus a safety margin.
+	TooFar                           // the RTT is unknown or above Needs.MaxRTT or Nearby.Max
+	Unreliable                       // The node's reliability is below Needs.Reliability.
+	TooExpensive                     // the score exceeds the job's price ceiling
+	Declined                         // the owner's policy rejects this job
+	OtherOffer                       // the bid does not match the node's advert
+	Avoided                          // An earlier attempt of this task was lost on this node.
+	Busy                             // no slot is free
+	Later                            // The node has a long enough window, but it opens later (before the job expires).
+	Outdated                         // The node's release lacks a feature that the task requires.
+	TooFewGPUs                       // The node has fewer devices than Needs.GPUs.
+	Untested                         // The job depends on a claim that has yet to be tested.
+	Untestable                       // The job depends on a claim that no test can support.
+	Refuted                          // A test has refuted the device's speed or identity, or a claim that the job needs.
+	LacksBadge                       // The node lacks the badge that the job or its tier requires.
+	WeakIsolation                    // The node's isolation grade is below the job's.
+	NotListed                        // Neither the node nor its owner is among the job's providers.
+	Inexact                          // The job needs an exact device, and the node has one that has not proved to be.
+	NoOwnKernels                     // The job has own kernels, and the node's release or device cannot run them.
+	KernelsClosed                    // The job has own kernels, which the node runs only for its owner.
+	NoArrayKernels                   // The job has arrays, and the node's release or device cannot compute them.
 )
 
 var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier",
@@ -53,7 +54,7 @@ var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion:
 	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later", Outdated: "outdated",
 	TooFewGPUs: "gpus", Untested: "untested", Untestable: "untestable", Refuted: "refuted", LacksBadge: "badge",
 	WeakIsolation: "isolation", NotListed: "provider", Inexact: "inexact",
-	NoOwnKernels: "no-own-kernels", KernelsClosed: "own-kernels-off"}
+	NoOwnKernels: "no-own-kernels", KernelsClosed: "own-kernels-off", NoArrayKernels: "no-array-kernels"}
 
 // String returns the reason's name.
 func (r Reason) String() string {
@@ -113,7 +114,8 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	s.add(TooFar, !t.Nearby.Allows(c.ID))
 	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
 	lacking := t.requires() & c.lacks()
-	s.add(Outdated, lacking&^(record.FeatureExact|record.FeatureOwnKernels) != 0)
+	s.add(Outdated, lacking&^(record.FeatureExact|record.FeatureOwnKernels|record.FeatureArrayKernels) != 0)
+	s.add(NoArrayKernels, lacking&record.FeatureArrayKernels != 0)
 	s.add(Inexact, lacking&record.FeatureExact != 0)
 	s.add(NoOwnKernels, lacking&record.FeatureOwnKernels != 0)
 	s.add(KernelsClosed, t.Terms.HasOwnKernels() && !s.has(NoOwnKernels) && c.Lacks&record.FeatureOpenKernels != 0)

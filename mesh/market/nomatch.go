@@ -245,6 +245,8 @@ func (n *census) describeReason(r Reason, nodes int) string {
 		return one("has", "have") + " not passed the self-test for exact results"
 	case NoOwnKernels:
 		return one("runs", "run") + " no own kernels, because of an older meshctl or a self-test that has not passed"
+	case NoArrayKernels:
+		return one("runs", "run") + " no arrays, because of an older meshctl or a device without float64"
 	case KernelsClosed:
 		return one("does", "do") + " not run the kernels of strangers" + becauseOf("own-kernels")
 	case Untested, Untestable, Refuted, LacksBadge, WeakIsolation, NotListed:

@@ -134,8 +134,9 @@ var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not th
 	Untestable: "has an unproven speed, memory or region", Refuted: "makes a claim that a test has refuted",
 	LacksBadge: "lacks the badge for --badge or --tier", WeakIsolation: "is below --isolation",
 	NotListed: "is not a --provider", Inexact: "has not passed the self-test for exact results",
-	NoOwnKernels:  "runs no own kernels, because of an older meshctl or a self-test that has not passed",
-	KernelsClosed: "does not allow the kernels of strangers, which own-kernels in its policy decides"}
+	NoOwnKernels:   "runs no own kernels, because of an older meshctl or a self-test that has not passed",
+	NoArrayKernels: "runs no arrays, because of an older meshctl or a device without float64",
+	KernelsClosed:  "does not allow the kernels of strangers, which own-kernels in its policy decides"}
 
 // Explain describes the reason as a phrase about a node, such as "is busy now".
 func (r Reason) Explain() string {

@@ -285,8 +285,9 @@ var providerRemedies = [...]string{
 	Refuted:      "correct what its device claims",
 	LacksBadge:   "earn a badge",
 
-	NoOwnKernels:  "upgrade meshctl and test its device with meshctl doctor --full",
-	KernelsClosed: "set own-kernels: true in its policy",
+	NoOwnKernels:   "upgrade meshctl and test its device with meshctl doctor --full",
+	NoArrayKernels: "upgrade meshctl and offer only devices that have float64",
+	KernelsClosed:  "set own-kernels: true in its policy",
 }
 
 // NoFlagHelps ends the advice for a job that only a provider can help.

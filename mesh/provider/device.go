@@ -34,13 +34,14 @@ type Device struct {
 // withdrawn independently of the others. Provider.mu guards the fields from info on.
 type device struct {
 	Device
-	index     int
-	suffix    string // distinguishes the device's files; empty for the first device
-	workers   *sandbox.Device
-	log       *slog.Logger
-	wake      chan struct{} // asks the device's maintain goroutine to look for work
-	history   history.Recorder
-	loggedOff map[string]string // see logKernelsOff
+	index        int
+	suffix       string // distinguishes the device's files; empty for the first device
+	workers      *sandbox.Device
+	log          *slog.Logger
+	wake         chan struct{} // asks the device's maintain goroutine to look for work
+	history      history.Recorder
+	lacksFloat64 bool
+	loggedOff    map[string]string // see logKernelsOff
 
 	info       record.Device // zero until the device has been opened
 	exclusive  bool          // only one worker at a time can use the device
@@ -201,6 +202,7 @@ func (p *Provider) openDevice(ctx context.Context, d *device) error {
 		d.info.Speed = info.Speed
 	}
 	d.context, d.health.canFail, d.exclusive = hello.Context, hello.Driver, hello.Exclusive
+	d.lacksFloat64 = hello.LacksFloat64
 	d.bench.missing, d.bench.versions, d.bench.hardware = hello.Layers, hello.Version, hello.Hardware
 	d.bench.size = size
 	d.fillSlots()

@@ -163,6 +163,9 @@ func (p *Provider) features() record.Features {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	features := record.AllFeatures | p.ownKernelFeaturesLocked()
+	if !slices.ContainsFunc(p.devices, func(d *device) bool { return d.lacksFloat64 }) {
+		features |= record.FeatureArrayKernels
+	}
 	if slices.ContainsFunc(p.devices, func(d *device) bool { return !d.health.exact }) {
 		return features
 	}

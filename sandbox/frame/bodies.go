@@ -65,6 +65,8 @@ type Hello struct {
 	Exclusive bool `cbor:"9,keyasint,omitempty"`
 	// FastKernels identifies the code of the device's fast kernels. It is empty if the device has none.
 	FastKernels string `cbor:"10,keyasint,omitempty"`
+	// LacksFloat64 is true if the device has no array kernels.
+	LacksFloat64 bool `cbor:"11,keyasint,omitempty"`
 }
 
 // A Memory holds the fields VRAM, Context and Exclusive of a Hello for another device.

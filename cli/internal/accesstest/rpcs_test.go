@@ -286,6 +286,7 @@ func everyRPC(
 		rpcCallOf(wire.Relay, wire.RelayRequest{Job: ref}),
 		rpcCallOf(wire.Release, wire.ReleaseRequest{}),
 		rpcCallOf(wire.Releases, wire.ReleasesRequest{}),
+		rpcCallOf(wire.SelfTest, wire.StatusRequest{}),
 		rpcCallOf(wire.ReportDeliveries, wire.DeliveryReport{Job: ref}),
 		rpcCallOf(wire.ReportDownloads, wire.DownloadReport{Job: ref}),
 		rpcCallOf(wire.UncheckedResults, wire.Ack{}),

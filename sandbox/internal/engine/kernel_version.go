@@ -34,7 +34,7 @@ func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 
 // indexOfNewerType returns the index of the first command whose weights have a type that v lacks, or -1.
 func indexOfNewerType(cmds []kernel.Command, v kernel.Version) int {
-	for i := 0; i < len(cmds) && v < kernel.LatestVersion; i++ {
+	for i := 0; i < len(cmds) && !v.HasType(kernel.MXFP4); i++ {
 		if !v.HasType(cmds[i].A.Type) || !v.HasType(cmds[i].B.Type) {
 			return i
 		}

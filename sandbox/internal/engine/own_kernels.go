@@ -57,7 +57,7 @@ func (o *ownKernels) open(name string) (*custom.Kernel, error) {
 // mapItems implements the host function map.
 func mapItems(ctx context.Context, r *run, mem api.Memory, s []uint64) (uint64, error) {
 	const estimateOffset = 68
-	if r.spec.Kernels < kernel.CustomVersion {
+	if !r.spec.Kernels.Has(kernel.Custom) {
 		return 1, errors.New("the job has not asked for own kernels; submit it with a newer meshctl")
 	}
 	address := s[0]

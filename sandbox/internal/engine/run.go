@@ -366,7 +366,7 @@ func (r *run) config() (wazero.ModuleConfig, error) {
 		cfg = cfg.WithEnv(k, env[k])
 	}
 	if r.spec.Kernels > kernel.BaseVersion {
-		cfg = cfg.WithEnv(kernel.VersionVariable, fmt.Sprint(r.spec.Kernels))
+		cfg = cfg.WithEnv(kernel.VersionVariable, fmt.Sprint(r.spec.Kernels.Number()))
 	}
 	if r.hasRequests() {
 		cfg = cfg.WithEnv(guest.RequestsVariable, "1")
