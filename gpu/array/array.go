@@ -3,41 +3,39 @@ package array
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/guest"
 )
 
 // An Array is an immutable n-dimensional array on the device, or the error that prevented it.
 type Array struct {
-	dtype DType
-	// parts has one tensor, or two of equal shape: the real and the imaginary part, or the limbs of large integers.
-	parts  []*lazy.Tensor
-	room   [2]*lazy.Tensor // backs parts, which saves an allocation
-	bounds interval        // of booleans and integers
-	wide   *wide           // holds the elements instead of parts, if the type is wide
+	// re holds the elements, or their real parts if im is not nil. Its type on the device may be another than that of
+	// dtype, if it holds them exactly or if the array is untyped.
+	re, im *lazy.Tensor
+	dtype  DType
+	typing typing
+	bounds interval // of booleans and integers
 	err    error
-
-	repeats atomic.Int32 // caches the result of mostRepeats; zero until then
-	origin  origin       // of Int32
 }
 
 // graph returns the one computation graph that all arrays share, because a task has one current device.
 var graph = sync.OnceValue(func() *lazy.Graph {
+	if !guest.KernelVersion().Has(kernel.ArrayMap) {
+		abort.Errorf("upgrade meshctl, and submit the job again: its module %s", kernel.NeedsArrayKernels)
+	}
 	return lazy.New(guest.Device{}, machine.Target{GPU: guest.GPUBackend() != ""})
 })
 
-func floats(t *lazy.Tensor) *Array { return (&Array{dtype: Float32}).addPart(t) }
-
-func booleans(t *lazy.Tensor) *Array { return (&Array{dtype: Bool, bounds: interval{0, 1}}).addPart(t) }
-
-// addPart appends a part to an array that is being built, and returns the array.
-func (a *Array) addPart(t *lazy.Tensor) *Array {
-	a.room[len(a.parts)] = t
-	a.parts = a.room[:len(a.parts)+1]
+// newArray returns the real array of a tensor, whose integers may have any value.
+func newArray(t DType, tensor *lazy.Tensor) *Array {
+	a := &Array{dtype: t, re: tensor}
+	if t.isWhole() {
+		a.bounds = t.limits()
+	}
 	return a
 }
 
@@ -72,18 +70,15 @@ func (a *Array) Size() int {
 	return count(a.shape())
 }
 
-// tensor returns the first part.
+// tensor returns the elements of a real array in the storage of its type.
 func (a *Array) tensor() *lazy.Tensor {
-	a.requireNarrow()
-	return a.parts[0]
+	a.requireReal()
+	return a.re.Cast(a.dtype.storage())
 }
 
 func (a *Array) shape() []int {
 	abort.On(a.Err())
-	if a.wide != nil {
-		return a.wide.shape
-	}
-	return a.parts[0].Shape()
+	return a.re.Shape()
 }
 
 func (a *Array) rank() int { return len(a.shape()) }
@@ -110,49 +105,61 @@ func (a *Array) axes(list []int) (resolved []int) {
 	return resolved
 }
 
-// each applies f to every part of a. The result keeps the type and the bounds, so for integers and wide types f must
-// only move or select elements, and not compute new values.
+// each applies f, which may only move or select elements, to every part of a. An untyped array stays so.
 func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 	abort.On(a.Err())
-	if a.wide != nil {
-		return a.rearrange(f)
-	}
-	out := &Array{dtype: a.dtype, bounds: a.bounds, origin: a.origin}
-	for _, part := range a.parts {
-		out.addPart(f(part))
+	out := &Array{dtype: a.dtype, typing: min(a.typing, untyped), bounds: a.bounds, re: f(a.re)}
+	if a.im != nil {
+		out.im = f(a.im)
 	}
 	return out
 }
 
-// merge applies f, which may only move or select elements, to several arrays, as for a concatenation. It promotes the
-// arrays to one type. If an array of that type takes two tensors, for complex numbers or the limbs of large integers,
-// it calls f once with the first tensors of all arrays and once with the second.
+// merge applies f, which may only move or select elements, to several arrays, as for a concatenation. It converts them
+// to their common type, and calls f once for the real and once for the imaginary parts. The result is untyped if all
+// arrays are.
 func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
-	arrays = promote(Bool, arrays...)
-	if arrays[0].wide != nil {
-		return mergeWide(f, arrays)
+	for _, a := range arrays {
+		abort.On(a.Err())
 	}
-	out, count := &Array{dtype: arrays[0].dtype, bounds: arrays[0].bounds, origin: arrays[0].origin}, 1
+	out := &Array{dtype: resultType(arrays...), typing: untyped, bounds: arrays[0].bounds}
+	isWide := false // Some untyped number has more digits than a float32.
+	for _, a := range arrays {
+		a.requireFit(arrays[0])
+		arrays[0].requireFit(a)
+		out.typing, out.bounds = min(out.typing, a.typing), out.bounds.union(a.bounds)
+		isWide = isWide || a.hasMoreDigitsThanFloat32()
+	}
+	storage := out.dtype.storageFor(out.bounds)
+	if out.typing == untyped && !out.dtype.isWhole() && isWide {
+		storage = kernel.F64
+	}
+	parts := make([]*lazy.Tensor, len(arrays))
 	for i, a := range arrays {
-		if i > 0 {
-			out.origin = out.origin.with(a.origin)
-		}
-		out.bounds = out.bounds.union(a.bounds)
-		count = max(count, len(a.parts))
+		parts[i] = a.partAs(a.re, storage)
 	}
-	n := len(arrays)
-	columns := make([]*lazy.Tensor, count*n)
-	for i, a := range arrays {
-		if len(a.parts) < count {
-			columns[i], columns[n+i] = a.limbs()
-			continue
+	out.re = f(parts)
+	if !out.isReal() {
+		parts = make([]*lazy.Tensor, len(arrays))
+		for i, a := range arrays {
+			parts[i] = a.partAs(a.im, storage)
 		}
-		for j, part := range a.parts {
-			columns[j*n+i] = part
-		}
-	}
-	for j := range count {
-		out.addPart(f(columns[j*n : (j+1)*n]))
+		out.im = f(parts)
 	}
 	return out
+}
+
+// partAs returns a part of a in a type of the device. A part that is nil counts as zeros.
+func (a *Array) partAs(part *lazy.Tensor, storage kernel.DType) *lazy.Tensor {
+	if part == nil {
+		return graph().Zeros(storage, a.re.Shape()...)
+	}
+	return part.Cast(storage)
+}
+
+func (a *Array) hasMoreDigitsThanFloat32() bool {
+	if a.dtype.isWhole() {
+		return a.bounds.magnitude() > 1<<24
+	}
+	return a.re.DType() == kernel.F64 || a.im != nil && a.im.DType() == kernel.F64
 }

@@ -88,9 +88,7 @@ func TestRefusals(t *testing.T) {
 		"ArgMax: axis 0 of shape [0] is empty":           array.Zeros(0).ArgMax(0),
 		"Add: an operand is an *array.Array or a number": m.Add([]float32{1}),
 		"Mul: the array has not been assigned":           unset.Mul(m),
-		"FromSlice: the element 4294967296 does not fit": vector(1 << 32),
 		"Zeros: shape [65536 65536] has more than":       array.Zeros(1<<16, 1<<16),
-		"Sum: the result does not fit in int32":          vector(1<<30, 1<<30).Sum(),
 		"Sort: the array is complex":                     m.FFT(0).Sort(0),
 	} {
 		if err := a.Err(); err == nil || !strings.Contains(err.Error(), want) {
@@ -138,6 +136,18 @@ func TestIntegersAreExactAndWrap(t *testing.T) {
 func TestLongSumsAreAccurate(t *testing.T) {
 	if mean := must(array.Full(0.1, 1<<24).Mean().Item()); math.Abs(mean-0.1) > 1e-7 {
 		t.Errorf("the mean of copies of 0.1 is %v", mean)
+	}
+}
+
+func TestSymmetricProductEqualsTheGeneralOne(t *testing.T) {
+	for _, dtype := range []array.DType{array.Float32, array.Float64} {
+		x := array.NewRandom(1).As(dtype).Normal(300, 601)
+		for _, a := range []*array.Array{x, x.T(), x.At("3:, 5:")} {
+			differences := a.MatMul(a.T()).NotEqual(a.MatMul(a.Mul(1).T())).Sum()
+			if n := must(differences.Item()); n != 0 {
+				t.Errorf("%v %v: %v elements differ", dtype, a.Shape(), n)
+			}
+		}
 	}
 }
 

@@ -3,31 +3,24 @@ package array
 import (
 	"math"
 
-	"idlemesh/gpu/array/internal/fourier"
-	"idlemesh/gpu/array/internal/lazy"
 	host "idlemesh/gpu/internal/runner/array"
 )
 
-func complexes(re, im *lazy.Tensor) *Array {
-	return &Array{dtype: Complex64, parts: []*lazy.Tensor{re, im}}
-}
-
 // isReal reports whether a is not complex, which holds for a failed array too.
-func (a *Array) isReal() bool { return a == nil || a.dtype != Complex64 }
+func (a *Array) isReal() bool { return a == nil || a.dtype.kind() != complexKind }
 
-func (a *Array) complexParts() fourier.Complex {
-	if a.isReal() {
-		return fourier.Complex{Re: a.float()}
-	}
-	return fourier.Complex{Re: a.parts[0], Im: a.parts[1]}
-}
-
-// Complex returns re + i·im.
+// Complex returns re + i·im. It is complex128 if their common type needs that, and otherwise complex64.
 func Complex(re, im Operand) *Array {
 	return try(func() *Array {
-		x, y := toArray(re).float(), toArray(im).float()
-		shape := host.Broadcast(x.Shape(), y.Shape())
-		return complexes(x.Expand(shape...), y.Expand(shape...))
+		x, y := toArray(re), toArray(im)
+		x.requireReal()
+		y.requireReal()
+		t := resultType(x, y).inexact()
+		shape := host.Broadcast(x.shape(), y.shape())
+		return &Array{
+			dtype: typeOf(complexKind, t.width()),
+			re:    x.as(t).tensor().Expand(shape...), im: y.as(t).tensor().Expand(shape...),
+		}
 	})
 }
 
@@ -36,7 +29,7 @@ func (a *Array) Real() *Array {
 	if a.isReal() {
 		return a
 	}
-	return floats(a.parts[0])
+	return &Array{dtype: a.dtype.part(), typing: a.typing, re: a.re}
 }
 
 // Imag returns the imaginary parts.
@@ -44,7 +37,7 @@ func (a *Array) Imag() *Array {
 	if a.isReal() {
 		return a.then(func() *Array { return a.filled(0, a.shape()...) })
 	}
-	return floats(a.parts[1])
+	return &Array{dtype: a.dtype.part(), typing: a.typing, re: a.im}
 }
 
 // Conj returns the complex conjugates.
@@ -55,26 +48,44 @@ func (a *Array) Conj() *Array {
 	return Complex(a.Real(), a.Imag().Neg())
 }
 
-// mulComplex multiplies the complex a by b of any type.
-func mulComplex(a, b *Array) *Array {
-	z := b.complexParts().Mul(a.complexParts())
-	return complexes(z.Re, z.Im)
+// partsBeside converts a to the width of its common type with another array. It stays real if it is.
+func (a *Array) partsBeside(other *Array) *Array {
+	t := resultType(a, other)
+	if a.isReal() {
+		return a.as(t.part())
+	}
+	return a.as(t)
 }
 
-// divComplex divides the complex a by b of any type.
+// mulComplex multiplies arrays of one width, of which one may be real.
+func mulComplex(a, b *Array) *Array {
+	if a.isReal() {
+		a, b = b, a
+	}
+	x, y := a.Real(), a.Imag()
+	if b.isReal() {
+		return Complex(x.Mul(b), y.Mul(b))
+	}
+	return Complex(x.Mul(b.Real()).Sub(y.Mul(b.Imag())), x.Mul(b.Imag()).Add(y.Mul(b.Real())))
+}
+
+// divComplex divides arrays of one width, of which one may be real.
 func divComplex(a, b *Array) *Array {
 	if b.isReal() {
 		return Complex(a.Real().Div(b), a.Imag().Div(b))
 	}
 	unit, scale := b.scaledDown()
-	return a.Mul(unit.Conj()).Div(unit.squaredNorm().Mul(scale))
+	return a.Mul(unit.Conj()).Div(unit.squaredNorm()).Div(scale)
 }
 
 // scaledDown divides the complex a by the larger of its real and imaginary magnitudes, so that squaring the parts
 // neither overflows nor underflows. It also returns the divisor.
 func (a *Array) scaledDown() (unit, scale *Array) {
-	const smallestNormal = 0x1p-126
-	scale = a.Real().Abs().Maximum(a.Imag().Abs()).Clip(smallestNormal, math.MaxFloat32)
+	smallestNormal, largest := 0x1p-1022, math.MaxFloat64
+	if a.dtype == Complex64 {
+		smallestNormal, largest = 0x1p-126, math.MaxFloat32
+	}
+	scale = a.Real().Abs().Maximum(a.Imag().Abs()).Clip(smallestNormal, largest)
 	return a.Div(scale), scale
 }
 

@@ -1,73 +1,129 @@
 package array
 
 import (
-	"sync"
+	"slices"
 
 	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/kernel"
 )
 
-// Full returns an array that repeats a value, in the value's type: Full(0, n) is int32, and Full(0.0, n) is float32.
-// Without a shape, it makes an array of a number, as in Full(1).Div(x).
+// The results of Full, Zeros, Ones, Eye, Arange and Linspace are untyped, like Go's constants: they take the width of
+// what they meet, and are otherwise float32 or int64. Operations that only move or select elements keep them untyped.
+
+// Full returns an untyped array that repeats a value: Full(0, n) has integers, and Full(0.0, n) has floats. Without a
+// shape, it makes an array of a number, as in Full(1).Div(x).
 func Full(value Operand, shape ...int) *Array {
-	return try(func() *Array {
-		a := toArray(value).BroadcastTo(shape...)
-		if len(shape) > 0 && a.origin == fromConstant {
-			a.origin = fromDefault // The result is a real array now, so it no longer adapts like a Go number.
-		}
-		return a
-	})
+	return try(func() *Array { return toArray(value).BroadcastTo(shape...) })
 }
 
-// Zeros returns float32 zeros.
+// Zeros returns untyped floats that are zero.
 func Zeros(shape ...int) *Array { return Full(0.0, shape...) }
 
-// Ones returns float32 ones.
+// Ones returns untyped floats that are one.
 func Ones(shape ...int) *Array { return Full(1.0, shape...) }
 
-// Eye returns the float32 identity matrix with n rows.
+// Eye returns the identity matrix with n rows, as untyped floats.
 func Eye(n int) *Array { return Arange(n).OneHot(n) }
 
-// countingLen is the number of integers that Arange uploads. It computes longer ranges from those.
-const countingLen = 4096
-
-var counting = sync.OnceValue(func() *lazy.Tensor {
-	numbers := make([]float32, countingLen)
-	for i := range numbers {
-		numbers[i] = float32(i)
-	}
-	return graph().Upload(numbers, countingLen)
-})
-
-// Arange returns the int32 numbers from 0 to n-1.
+// Arange returns the untyped integers from 0 to n-1.
 func Arange(n int) *Array {
 	return try(func() *Array {
-		bounds := interval{0, max(n-1, 0)}
-		if n <= countingLen {
-			return integers(counting().Range(0, 0, max(n, 0)), bounds)
-		}
-		starts := Arange(ceilDiv(n, countingLen)).Mul(countingLen)
-		return starts.ExpandDims(1).Add(Arange(countingLen)).Reshape(-1).Slice(0, 0, n).within(bounds)
+		n := count([]int{max(n, 0)})
+		return &Array{dtype: Int64, typing: untyped, bounds: between(0, max(n-1, 0)), re: graph().Arange(n)}
 	})
 }
 
-// Linspace returns n evenly spaced float32 numbers, of which the first is start and the last is end.
+// Linspace returns n evenly spaced untyped floats, of which the first is start and the last is end.
 func Linspace(start, end float64, n int) *Array {
-	step := (end - start) / float64(max(n-1, 1))
 	return try(func() *Array {
-		// In float32, elements that NumPy makes exactly zero or whole would be slightly off. The module therefore
-		// computes the elements in float64, and uploads them.
-		buffer := make([]float32, min(count([]int{n}), transferLen))
-		return upload(n, func(from, to int) any {
-			elements := buffer[:to-from]
-			for i := range elements {
-				elements[i] = float32(float64(float64(from+i)*step) + start)
-			}
-			if to == n && n > 1 {
-				elements[len(elements)-1] = float32(end)
-			}
-			return elements
-		})
+		step, positions := (end-start)/float64(max(n-1, 1)), Arange(count([]int{n}))
+		elements := positions.as(Float64).Mul(step).Add(start)
+		if n > 1 {
+			elements = Where(positions.Equal(n-1), end, elements)
+		}
+		return &Array{dtype: Float32, typing: untyped, re: elements.tensor()}
 	})
+}
+
+// An Element is a Go type of which FromSlice can make an array.
+type Element interface {
+	bool | int8 | uint8 | int16 | uint16 | int32 | uint32 | int64 | uint64 | int | float32 | float64 | complex64 |
+		complex128
+}
+
+// An ExactElement is a Go type that FromSliceExact takes.
+type ExactElement interface {
+	uint32 | int64 | uint64 | float64
+}
+
+// FromSlice returns an array with a copy of the elements, in row-major order and in their type. Without a shape it is a
+// vector.
+func FromSlice[T Element](elements []T, shape ...int) *Array {
+	return try(func() *Array {
+		t, data := dtypeOf[T](), reinterpret[byte](elements)
+		a := upload(t, len(elements), func(start, end int) []byte { return data[start:end] })
+		if t.isInteger() && len(elements) > 0 && len(elements) <= maxMeasured {
+			numbers := convertElements[float64](t.storage(), data)
+			a.bounds = interval{slices.Min(numbers), slices.Max(numbers)}.in(t)
+		}
+		if shape == nil {
+			return a
+		}
+		return a.Reshape(shape...)
+	})
+}
+
+// maxMeasured is the longest slice of integers whose bounds the module finds. That saves a wait if they are positions.
+const maxMeasured = 1 << 12
+
+// FromSliceExact is the same as [FromSlice].
+func FromSliceExact[T ExactElement](elements []T, shape ...int) *Array {
+	return FromSlice(elements, shape...)
+}
+
+// transferSize is the number of bytes that pass through the module's memory at a time.
+const transferSize = 1 << 18
+
+// upload returns a vector of n elements. It gets them from a function that returns a range of their bytes.
+func upload(t DType, n int, read func(start, end int) []byte) *Array {
+	tensor := graph().Empty(t.storage(), n*t.parts())
+	for start, size := 0, tensor.Len()*t.width(); start < size; start += transferSize {
+		tensor.Write(start/t.width(), read(start, min(size, start+transferSize)))
+	}
+	return fromElements(t, tensor)
+}
+
+// parts returns how many numbers an element has.
+func (t DType) parts() int {
+	if t.kind() == complexKind {
+		return 2
+	}
+	return 1
+}
+
+// fromElements returns the array of a vector that holds its elements as Go and files do.
+func fromElements(t DType, tensor *lazy.Tensor) *Array {
+	if t.kind() != complexKind {
+		return newArray(t, tensor)
+	}
+	part := func(i int) *lazy.Tensor {
+		return tensor.Slice(0, lazy.Stride{Start: i, Count: tensor.Len() / 2, Step: 2})
+	}
+	return &Array{dtype: t, re: part(0), im: part(1)}
+}
+
+// elements undoes fromElements for an array of any shape.
+func (a *Array) elements() *lazy.Tensor {
+	if a.isReal() {
+		return a.tensor()
+	}
+	column := func(part *lazy.Tensor) *lazy.Tensor { return part.Cast(a.dtype.storage()).Reshape(a.Size(), 1) }
+	return lazy.Concat(1, column(a.re), column(a.im))
+}
+
+// untypedFloats returns booleans as untyped zeros and ones.
+func (a *Array) untypedFloats() *Array {
+	return &Array{dtype: Float32, typing: untyped, re: a.re.Cast(kernel.F32)}
 }
 
 func ceilDiv(a, b int) int { return (a + b - 1) / b }

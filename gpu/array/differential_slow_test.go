@@ -36,14 +36,8 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 	}
 	for p, steps := range all {
 		name := func(i int) string { return filepath.Join(dir, fmt.Sprint(p, "-", i)) }
-		first, notices := interpret(t, steps)
-		for i, result := range first {
-			var err error
-			notices[i] += noticesOf(t, func() { err = result.Save(name(i) + ".npy") })
-			if notices[i] != "" {
-				writeFile(t, name(i)+".notice", []byte(notices[i]))
-			}
-			if err != nil {
+		for i, result := range interpret(steps) {
+			if err := result.Save(name(i) + ".npy"); err != nil {
 				if strings.Contains(err.Error(), "runtime error") {
 					t.Errorf("program %d, step %d: %v", p, i, err)
 				}
@@ -52,7 +46,7 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 		}
 
 		// The first run has kept every result. This one drops most, so that they are fused or overwritten.
-		results, _ := interpret(t, steps)
+		results := interpret(steps)
 		for i := range len(results) - 1 {
 			if (p+i)%5 != 0 {
 				results[i] = nil
@@ -75,17 +69,20 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 	t.Log(python(t, "differential.py", "check", dir))
 }
 
-// throughSlice makes an array of a file of int64 that does not remember the file.
+// throughSlice passes a file of int64 or float64 through a Go slice.
 func throughSlice(path string) *array.Array {
-	a := must(array.LoadExact(path))
+	a := must(array.Load(path))
+	if a.DType() == array.Float64 {
+		return array.FromSlice(must(a.Float64s())).Reshape(a.Shape()...)
+	}
 	return array.FromSlice(must(a.Int64s())).Reshape(a.Shape()...)
 }
 
-// interpret returns the result of each step, and the notices that it would give if it were a program's first.
-func interpret(t *testing.T, steps []step) (results []*array.Array, notices []string) {
+// interpret returns the result of each step.
+func interpret(steps []step) (results []*array.Array) {
 	functions := map[string]any{
-		"Load": array.Load, "LoadExact": array.LoadExact, "FromSlice": throughSlice,
-		"Where": array.Where, "Concat": array.Concat, "Stack": array.Stack,
+		"Load": array.Load, "FromSlice": throughSlice, "Where": array.Where, "Concat": array.Concat, "Stack": array.Stack,
+		"Arange": array.Arange, "Linspace": array.Linspace, "Ones": array.Ones, "Full": array.Full,
 	}
 	for _, s := range steps {
 		name := s[0].(string)
@@ -106,11 +103,9 @@ func interpret(t *testing.T, steps []step) (results []*array.Array, notices []st
 			}
 			args = append(args, value)
 		}
-		notices = append(notices, noticesOf(t, func() {
-			results = append(results, f.Call(args)[0].Interface().(*array.Array))
-		}))
+		results = append(results, f.Call(args)[0].Interface().(*array.Array))
 	}
-	return results, notices
+	return results
 }
 
 func python(t testing.TB, script string, args ...string) string {

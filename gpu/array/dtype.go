@@ -3,187 +3,166 @@ package array
 import (
 	"fmt"
 	"math"
-	"reflect"
-	"slices"
 
 	"idlemesh/gpu/internal/runner/abort"
+	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/kernel"
 )
 
 // A DType is the type of an array's elements.
 type DType int
 
-// These are the element types, in the order of type promotion: an operation converts its operands to the later type.
+// These are the element types. They are promoted as in NumPy, except that Int32 does not widen Float32 or Complex64.
 const (
 	Bool DType = iota
 	Int32
 	Float32
 	Complex64
-)
-
-// These are the wide types. Own kernels compute with them, so they come only from [Array.Widen], [LoadExact],
-// [FromSliceExact] and [Map]. They are promoted as in NumPy.
-const (
-	Uint32 DType = Complex64 + 1 + iota
+	Uint32
 	Int64
 	Uint64
 	Float64
+	Int8
+	Uint8
+	Int16
+	Uint16
+	Complex128
 )
 
-func (t DType) isValid() bool { return t >= Bool && t <= Float64 }
+// A kind is a family of types. Each can hold the values of the earlier ones, if it is wide enough.
+type kind uint8
 
-func (t DType) isWide() bool { return t > Complex64 && t.isValid() }
+const (
+	boolKind kind = iota
+	unsignedKind
+	signedKind
+	floatKind
+	complexKind
+)
 
-func (t DType) isFloat() bool { return t == Float32 || t == Float64 }
+var dtypes = [...]struct {
+	name string
+	kind kind
+	// storage and file are the types of one part on the device and in a file.
+	storage kernel.DType
+	file    host.Type
+}{
+	Bool:       {"bool", boolKind, kernel.U8, host.Bool},
+	Uint8:      {"uint8", unsignedKind, kernel.U8, host.Uint8},
+	Uint16:     {"uint16", unsignedKind, kernel.U16, host.Uint16},
+	Uint32:     {"uint32", unsignedKind, kernel.U32, host.Uint32},
+	Uint64:     {"uint64", unsignedKind, kernel.U64, host.Uint64},
+	Int8:       {"int8", signedKind, kernel.I8, host.Int8},
+	Int16:      {"int16", signedKind, kernel.I16, host.Int16},
+	Int32:      {"int32", signedKind, kernel.I32, host.Int32},
+	Int64:      {"int64", signedKind, kernel.I64, host.Int64},
+	Float32:    {"float32", floatKind, kernel.F32, host.Float32},
+	Float64:    {"float64", floatKind, kernel.F64, host.Float64},
+	Complex64:  {"complex64", complexKind, kernel.F32, host.Float32},
+	Complex128: {"complex128", complexKind, kernel.F64, host.Float64},
+}
 
-func (t DType) isInteger() bool { return t == Int32 || t >= Uint32 && t <= Uint64 }
+func (t DType) isValid() bool { return t >= 0 && int(t) < len(dtypes) }
+
+func (t DType) kind() kind { return dtypes[t].kind }
+
+func (t DType) storage() kernel.DType { return dtypes[t].storage }
+
+// width returns the bytes of one part.
+func (t DType) width() int { return t.storage().ElementSize() }
+
+func (t DType) isInteger() bool { return t.kind() == signedKind || t.kind() == unsignedKind }
 
 // isWhole reports whether t holds integers or booleans.
-func (t DType) isWhole() bool { return t == Bool || t.isInteger() }
-
-// atLeast returns the type in which an operation computes on t, if the operation needs at least the type least.
-// Integers become floats for Float32, and wide integers become Float64.
-func (t DType) atLeast(least DType) DType {
-	if t.isWide() && least == Float32 {
-		return Float64
-	}
-	return max(t, least)
-}
-
-// commonType returns the type to which an operation converts operands of two types.
-func commonType(t, u DType) DType {
-	t, u = min(t, u), max(t, u)
-	switch {
-	case u <= Complex64 || t == u || t == Bool:
-	case t == Complex64:
-		abort.Errorf("a complex operation takes no array of %v; convert that with AsType(array.Float32)", u)
-	case t == Float32 || u == Float64:
-		return Float64
-	case u == Uint64 && t != Uint32: // NumPy would round both to float64.
-		abort.Errorf("no integer type holds both %v and uint64; convert one with Widen", t)
-	case u == Uint32:
-		return Int64
-	}
-	return u
-}
+func (t DType) isWhole() bool { return t.kind() <= signedKind }
 
 // String returns the type's name in NumPy.
 func (t DType) String() string {
 	if !t.isValid() {
 		return fmt.Sprintf("DType(%d)", int(t))
 	}
-	return [...]string{"bool", "int32", "float32", "complex64", "uint32", "int64", "uint64", "float64"}[t]
+	return dtypes[t].name
 }
 
-// An Operand is an *Array, or a Go number or bool, which stands for an array without axes.
-type Operand = any
-
-// toArray returns an array operand as it is, and a Go number or bool as a scalar array. It aborts for a failed array,
-// for an integer beyond int32, and for any other type.
-func toArray(x Operand) *Array {
-	if a, ok := x.(*Array); ok {
-		abort.On(a.Err())
-		return a
-	}
-	if value, whole, ok := realNumber(x); ok {
-		if whole && (value < math.MinInt32 || value > math.MaxInt32) {
-			abort.Errorf("%v does not fit in int32; convert it to a float, or the array with Widen", x)
+// typeOf returns the type of a kind whose parts have so many bytes.
+func typeOf(k kind, width int) DType {
+	for t := range DType(len(dtypes)) {
+		if t.kind() == k && t.width() == width {
+			return t
 		}
-		return constant(value, whole)
 	}
-	g := graph()
-	switch v := reflect.ValueOf(x); {
-	case v.Kind() == reflect.Bool && v.Bool():
-		return booleans(g.Full(1))
-	case v.Kind() == reflect.Bool:
-		return booleans(g.Full(0))
-	case v.CanComplex():
-		return complexes(g.Full(toFloat32(real(v.Complex()))), g.Full(toFloat32(imag(v.Complex()))))
-	}
-	abort.Errorf("an operand is an *array.Array or a number, not %T; FromSlice converts a slice", x)
-	return nil
+	panic(fmt.Sprintf("array: kind %d has no type of %d bytes", k, width))
 }
 
-// realNumber returns the value of a Go integer or float, and whether it has an integer type.
-func realNumber(x Operand) (value float64, whole, ok bool) {
-	switch x := x.(type) { // These common types need no reflection.
-	case int:
-		return float64(x), true, true
-	case float64:
-		return x, false, true
+// part returns the type of the real and imaginary parts of a complex type, and any other type itself.
+func (t DType) part() DType {
+	if t.kind() == complexKind {
+		return typeOf(floatKind, t.width())
 	}
-	switch v := reflect.ValueOf(x); {
-	case v.CanInt():
-		return float64(v.Int()), true, true
-	case v.CanUint():
-		return float64(v.Uint()), true, true
-	case v.CanFloat():
-		return v.Float(), false, true
-	}
-	return 0, false, false
+	return t
 }
 
-// pair converts a and an operand to one type, which is at least the given one.
-func (a *Array) pair(x Operand, least DType) (left, right *Array) {
-	abort.On(a.Err())
-	b := a.operand(x, least)
-	if a.dtype == b.dtype && a.dtype >= least && a.wide == nil {
-		return a, b
+// widest returns the type of 64-bit parts that is of the same kind as t, and Bool for Bool.
+func (t DType) widest() DType {
+	if t == Bool {
+		return t
 	}
-	both := promote(least, a, b)
-	return both[0], both[1]
+	return typeOf(t.kind(), 8)
 }
 
-// operand returns x, the second operand of an operation on a, as an array. It aborts if x is a failed array. A Go
-// number takes on the type of a, or the type least that the operation needs, so it need not fit in 32 bits if the
-// operation is on floats or a wide array.
-func (a *Array) operand(x Operand, least DType) *Array {
-	if b, ok := x.(*Array); ok {
-		abort.On(b.Err())
-		return b
-	}
-	if value, ok := x.(float64); ok && a.dtype == Float32 {
-		return constant(value, false)
-	}
-	value, whole, isNumber := realNumber(x)
-	t := a.dtype.atLeast(least)
+// inexact returns the type in which a function such as Sqrt computes on t. NumPy has float16 for the smallest types.
+func (t DType) inexact() DType {
 	switch {
-	case !isNumber || t < Float32:
-		return toArray(x)
-	case a.wide == nil:
-		return constant(value, false)
-	case !whole:
-		t = Float64
+	case !t.isWhole():
+		return t
+	case t.width() < 4:
+		return Float32
 	}
-	return wideConstant(t, x, a.wide.run)
+	return Float64
 }
 
-// promote converts arrays to their common type, which is at least the given one.
-func promote(least DType, arrays ...*Array) []*Array {
-	var run runner
-	common := Bool
-	if least == Float32 { // Integers without a common integer type can still meet as floats.
-		common = least
+// commonType returns the type to which an operation converts operands of two types.
+func commonType(t, u DType) DType {
+	if t.kind() > u.kind() {
+		t, u = u, t
 	}
-	for _, a := range arrays {
-		abort.On(a.Err())
-		common = commonType(common, a.dtype)
-		if a.wide != nil {
-			run = a.wide.run
-		}
+	width := max(t.width(), u.width())
+	switch {
+	case t == u || t == Bool:
+		return u
+	case t.kind() == unsignedKind && u.kind() == signedKind && t == Uint64:
+		return Float64
+	case t.kind() == unsignedKind && u.kind() == signedKind:
+		width = max(width, 2*t.width())
+	case t == Uint32 && !u.isWhole():
+		width = 8
 	}
-	common = max(common, least)
-	if !slices.ContainsFunc(arrays, func(a *Array) bool { return a.dtype != common }) {
-		return arrays
+	return typeOf(u.kind(), width)
+}
+
+// limits returns the range of an integer type or of Bool. For 64 bits, the upper end is one too large.
+func (t DType) limits() interval {
+	bits := 8 * t.width()
+	switch t.kind() {
+	case boolKind:
+		return interval{0, 1}
+	case unsignedKind:
+		return interval{0, 2*float64(uint64(1)<<(bits-1)) - 1}
+	case signedKind:
+		return interval{-float64(uint64(1) << (bits - 1)), float64(uint64(1)<<(bits-1)) - 1}
 	}
-	promoted := make([]*Array, len(arrays))
-	for i, a := range arrays {
-		promoted[i] = a.convert(common, run)
-	}
-	return promoted
+	return interval{math.Inf(-1), math.Inf(1)}
 }
 
 func (a *Array) requireReal() {
-	if a.dtype == Complex64 {
+	if !a.isReal() {
 		abort.Errorf("the array is complex; take its Real, Imag or Abs first")
+	}
+}
+
+// refuseBooleans aborts for arithmetic that NumPy does not have for booleans.
+func (a *Array) refuseBooleans() {
+	if a.dtype == Bool {
+		abort.Errorf("booleans have no such arithmetic; use Not or NotEqual for logic, or convert with AsType")
 	}
 }

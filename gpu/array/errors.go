@@ -29,7 +29,7 @@ var errUnset = errors.New("the array has not been assigned; create it with a fun
 // Err returns the first error of the operations that have led to a. It does not run them, so a lack of device memory
 // shows only later.
 func (a *Array) Err() error {
-	if a == nil || a.err == nil && a.parts == nil && a.wide == nil {
+	if a == nil || a.err == nil && a.re == nil {
 		return errUnset
 	}
 	return a.err

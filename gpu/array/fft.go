@@ -1,29 +1,22 @@
 package array
 
 import (
-	"sync"
+	"math"
 
-	"idlemesh/gpu/array/internal/fourier"
+	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/kernel"
 )
 
-var planner = sync.OnceValue(func() *fourier.Planner { return fourier.NewPlanner(graph()) })
-
 // FFT returns the discrete Fourier transform along an axis of any length. It is several times as fast if the length has
-// no prime factor above 128. For two dimensions, apply it to both axes.
+// no prime factor above 5. Integers give complex128. For two dimensions, apply it to both axes.
 func (a *Array) FFT(axis int) *Array {
-	return a.then(func() *Array {
-		n := a.shape()[a.axis(axis)]
-		return a.transform(axis, fourier.Transform{N: n, Scale: 1, Outputs: n})
-	})
+	return a.then(func() *Array { return a.signal().transform(a.axis(axis)) })
 }
 
 // IFFT undoes FFT.
 func (a *Array) IFFT(axis int) *Array {
-	return a.then(func() *Array {
-		n := a.shape()[a.axis(axis)]
-		return a.transform(axis, fourier.Transform{N: n, Inverse: true, Scale: 1 / float32(n), Outputs: n})
-	})
+	return a.then(func() *Array { return a.signal().inverse(a.axis(axis)) })
 }
 
 // RFFT returns the first n/2 + 1 frequencies of the FFT of n real numbers, which determine the others.
@@ -31,7 +24,11 @@ func (a *Array) RFFT(axis int) *Array {
 	return a.then(func() *Array {
 		a.requireReal()
 		n := a.shape()[a.axis(axis)]
-		return a.transform(axis, fourier.Transform{N: n, Scale: 1, Outputs: n/2 + 1})
+		spectrum := a.FFT(axis).Slice(axis, 0, n/2+1)
+		if kernel.IsSmooth(n) {
+			return spectrum
+		}
+		return Where(spectrum.isPaired(a.axis(axis), n), spectrum, spectrum.Real())
 	})
 }
 
@@ -39,37 +36,65 @@ func (a *Array) RFFT(axis int) *Array {
 // as zero.
 func (a *Array) IRFFT(axis, n int) *Array {
 	return a.then(func() *Array {
+		requirePoints(n)
 		// Each frequency also stands for its conjugate, so the result is twice the real part of the inverse. Zero and
-		// the Nyquist frequency are their own conjugates, and are halved first.
-		spectrum := a.atLeast(Float32).MoveAxis(axis, -1).Slice(-1, 0, n/2+1)
-		unpaired := []Index{Range(0, 1)}
-		if n%2 == 0 {
-			unpaired = append(unpaired, Range(n/2, End))
-		}
-		for _, bin := range unpaired {
-			spectrum = spectrum.With(spectrum.At("...", bin).Real().Scale(0.5), "...", bin)
-		}
-		inverse := fourier.Transform{N: n, Inverse: true, Scale: 2 / float32(n), Outputs: n, OnlyReal: true}
-		return spectrum.transform(-1, inverse).MoveAxis(-1, axis)
+		// the Nyquist frequency are their own conjugates, and count once.
+		axis := a.axis(axis)
+		spectrum := a.signal().Slice(axis, 0, n/2+1)
+		spectrum = Where(spectrum.isPaired(axis, n), spectrum.Mul(2), spectrum.Real())
+		return spectrum.Pad(axis, 0, n-spectrum.shape()[axis]).inverse(axis).Real()
 	})
 }
 
-// transform applies a Fourier transform along one axis, by treating all other axes as a batch of rows.
-func (a *Array) transform(axis int, t fourier.Transform) *Array {
-	a.requireNarrow()
-	if t.N < 1 {
-		abort.Errorf("a Fourier transform needs at least one point, not %d", t.N)
+// isPaired returns which frequencies of n real numbers are not their own conjugates.
+func (a *Array) isPaired(axis, n int) *Array { return a.positions(axis).Mul(2).Mod(n).NotEqual(0) }
+
+func requirePoints(n int) {
+	if n < 1 {
+		abort.Errorf("a Fourier transform needs at least one point, not %d", n)
 	}
-	x := a.MoveAxis(axis, -1)
-	last := x.rank() - 1
-	rows := count(x.shape()[:last])
-	z := fourier.Complex{Re: graph().Full(0, 0), Im: graph().Full(0, 0)}
-	if rows > 0 {
-		z = planner().Apply(t, x.Reshape(rows, x.shape()[last]).complexParts())
+}
+
+// signal converts a to the width of its transform.
+func (a *Array) signal() *Array {
+	if a.dtype.isWhole() {
+		return a.as(Float64)
 	}
-	result := floats(z.Re)
-	if !t.OnlyReal {
-		result = complexes(z.Re, z.Im)
+	return a.settled()
+}
+
+// inverse is IFFT. Exchanging the parts before and after a transform reverses its direction.
+func (a *Array) inverse(axis int) *Array {
+	z := Complex(a.Imag(), a.Real()).transform(axis)
+	return Complex(z.Imag(), z.Real()).Mul(1 / float64(a.shape()[axis]))
+}
+
+// transform is FFT for typed floats or complex numbers.
+func (a *Array) transform(axis int) *Array {
+	n := a.shape()[axis]
+	requirePoints(n)
+	switch {
+	case a.Size() == 0:
+		return Complex(a.Real(), 0)
+	case !kernel.IsSmooth(n):
+		return a.MoveAxis(axis, -1).transformByConvolution().MoveAxis(-1, axis)
 	}
-	return result.Reshape(replaced(x.shape(), last, t.Outputs)...).MoveAxis(-1, axis)
+	re, im := lazy.Transform(a.re, a.im, axis)
+	return &Array{dtype: typeOf(complexKind, a.dtype.width()), re: re, im: im}
+}
+
+// transformByConvolution is Bluestein's algorithm for the last axis. It writes the transform as a convolution with a
+// chirp, and computes that by transforms of a longer length that the kernel takes.
+func (a *Array) transformByConvolution() *Array {
+	n, last := a.Dim(-1), a.rank()-1
+	length := 2*n - 1
+	for !kernel.IsSmooth(length) {
+		length++
+	}
+	t := typeOf(complexKind, a.dtype.width())
+	angles := Arange(n).Square().Mod(2 * n).Mul(math.Pi / float64(n))
+	chirp := Complex(angles.Cos(), angles.Sin())
+	filter := Concat(0, chirp.Pad(0, 0, length-2*n+1), chirp.Slice(0, 1, End).Flip(0)).transform(0).as(t)
+	back := chirp.Conj().as(t)
+	return a.Mul(back).Pad(last, 0, length-n).transform(last).Mul(filter).inverse(last).Slice(last, 0, n).Mul(back)
 }

@@ -5,6 +5,7 @@ import (
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/kernel"
 )
 
 // At is NumPy's a[index]. For example, a.At(i, "1:") is a[i, 1:], and a.At(a.Greater(0)) is a[a > 0].
@@ -12,24 +13,45 @@ func (a *Array) At(index ...Index) *Array {
 	return a.then(func() *Array {
 		var s selection
 		s.resolve(a, index)
-		if s.rows == nil {
-			return s.view(a)
+		view := s.view(a)
+		switch {
+		case s.rows == nil:
+			return view
+		case len(s.pickedAxes) == 1 && s.place == s.pickedAxes[0]:
+			return view.gather(s.place, s.rows).Reshape(s.shape()...)
 		}
-		return s.picked().leave(s.table().enter(s.view(a)).takeRows(s.rows))
+		return s.picked().leave(s.table().enter(view).gather(0, s.rows))
 	})
 }
 
-// takeRows returns rows of a matrix. The result for a number that is out of range is unspecified.
-func (a *Array) takeRows(numbers *Array) *Array {
-	words := numbers.words()
-	return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Rows(words) })
+// gather selects positions of an axis, in their row-major order. They must lie from minus its length up to its length.
+func (a *Array) gather(axis int, positions *Array) *Array {
+	numbers := positions.indices()
+	return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Gather(axis, numbers) })
+}
+
+// indices returns integers that fit in 32 bits in a type that the kernels take as positions.
+func (a *Array) indices() *lazy.Tensor {
+	abort.On(a.Err())
+	if a.re.DType() == kernel.I64 {
+		return a.re
+	}
+	return a.re.Cast(kernel.I32)
+}
+
+// asPositions converts booleans, which would otherwise be a mask.
+func (a *Array) asPositions() *Array {
+	if a.Err() == nil && a.dtype == Bool {
+		return a.as(Int32)
+	}
+	return a
 }
 
 // Take selects positions of one axis, which it replaces with the axes of the positions.
 func (a *Array) Take(axis int, positions *Array) *Array {
 	return a.then(func() *Array {
 		index := slices.Repeat([]Index{Range(0, End)}, a.axis(axis))
-		return a.At(append(index, positions.atLeast(Int32))...)
+		return a.At(append(index, positions.asPositions())...)
 	})
 }
 
@@ -43,7 +65,7 @@ func (a *Array) TakeAlong(axis int, positions *Array) *Array {
 		for i := range index {
 			index[i] = a.positions(i)
 		}
-		index[a.axis(axis)] = positions.atLeast(Int32)
+		index[a.axis(axis)] = positions.asPositions()
 		return a.At(index...)
 	})
 }
@@ -53,22 +75,19 @@ func (a *Array) TakeAlong(axis int, positions *Array) *Array {
 func (a *Array) Nonzero() *Array {
 	return a.then(func() *Array {
 		mask := a.as(Bool).Reshape(a.Size())
-		found := int(mask.Sum().readIntegers(0, 1)[0])
-		return Arange(a.Size()).scatter(Where(mask, mask.CumSum(0).Sub(1), nowhere), found)
+		found := int(mask.Sum().readAs[int64](0, 1)[0])
+		// An element that is zero goes to a position beyond the result.
+		places, all := Where(mask, mask.CumSum(0).Sub(1), found), Arange(a.Size()).ExpandDims(1)
+		return Full(0, found, 1).scatter(0, places, all).Reshape(found).settled()
 	})
 }
 
-// OneHot adds a last axis of length n, which is 1 at the position that an element names, and 0 elsewhere. The result is
-// float32. An element outside 0 to n-1 gives only zeros, with a notice, because that differs from numpy.eye(n)[a].
+// OneHot adds a last axis of length n, which is 1 at the position that an element names, and 0 elsewhere. It is NumPy's
+// eye(n)[a], and gives untyped floats as Eye does.
 func (a *Array) OneHot(n int) *Array {
 	return a.then(func() *Array {
-		isHot := a.ExpandDims(-1).Equal(Arange(n))
+		isHot := a.checkedPositions(n).fromStart(n).ExpandDims(-1).Equal(Arange(count([]int{n})))
 		abort.On(isHot.Err())
-		isInRange := a.dtype == Int32 && interval{0, n - 1}.contains(a.bounds)
-		if !isInRange && !hasNoticed(oneHotNotice) && (!a.dtype.isInteger() || isHot.Any(-1).Not().anyHolds()) {
-			notice(oneHotNotice, "NumPy refuses a position that is no integer or out of range, and counts a negative "+
-				"one from the end; here each one outside 0 to n-1 gives a row of zeros")
-		}
-		return isHot.as(Float32)
+		return isHot.untypedFloats()
 	})
 }

@@ -16,16 +16,16 @@ func (a *Array) Bincount(minLength int) *Array {
 }
 
 // WeightedBincount returns, for each integer from 0 on, the sum of the weights at the positions where it occurs in the
-// vector a. The result has at least minLength elements. The sums are floats, and as accurate as Sum. It waits for the
+// vector a. The result has at least minLength elements. The sums are float64, as in NumPy. It waits for the
 // device whenever [Array.Bincount] would.
 func (a *Array) WeightedBincount(weights *Array, minLength int) *Array {
 	return a.then(func() *Array {
 		bins, n := a.asBins(minLength)
-		return sumWeights(bins, weights, n)
+		return sumWeights(bins, weights, Float64, n)
 	})
 }
 
-// asBins checks the operand of Bincount, and returns it as int32 with the length of the result.
+// asBins checks the operand of Bincount, and returns it as integers with the length of the result.
 func (a *Array) asBins(minLength int) (bins *Array, n int) {
 	switch {
 	case a.rank() != 1 || !a.dtype.isWhole():
@@ -33,24 +33,23 @@ func (a *Array) asBins(minLength int) (bins *Array, n int) {
 	case minLength < 0:
 		abort.Errorf("the least length is %d, but cannot be negative", minLength)
 	}
-	bins = a.fitted(Int32, nil)
-	if a.Size() == 0 || (interval{0, minLength - 1}).contains(bins.bounds) && minLength > 0 {
+	bins = a.asPositions()
+	if a.Size() == 0 || between(0, minLength-1).contains(bins.bounds) {
 		return bins, minLength
 	}
-	actual := bins.actualBounds()
-	if actual.low < 0 {
-		abort.Errorf("the bin %d is negative; add an offset, or use Clip", actual.low)
+	bins = bins.measured()
+	if bins.bounds.low < 0 {
+		abort.Errorf("the bin %v is negative; add an offset, or use Clip", bins.Min())
 	}
-	return bins.within(actual), max(minLength, actual.high+1)
+	return bins, max(minLength, int(min(bins.bounds.high, maxExact))+1)
 }
 
-func sumWeights(bins, weights *Array, n int) *Array {
+func sumWeights(bins, weights *Array, t DType, n int) *Array {
 	if !slices.Equal(bins.shape(), weights.shape()) {
 		abort.Errorf("the weights have the shape %v, but the array has %v", weights.shape(), bins.shape())
 	}
 	weights.requireReal()
-	values := weights.atLeast(Float32)
-	return values.filled(0, n).AddAt(values, bins)
+	return Zeros(n).as(t).AddAt(weights.as(t), bins)
 }
 
 // Histogram counts the elements of a between each two neighbours of some ascending edges, such as those from Linspace.
@@ -62,9 +61,13 @@ func (a *Array) Histogram(edges *Array) *Array {
 	})
 }
 
-// WeightedHistogram is to Histogram as WeightedBincount is to Bincount.
+// WeightedHistogram is like Histogram, but adds the weight of each element. The sums have the type of the weights.
 func (a *Array) WeightedHistogram(weights, edges *Array) *Array {
-	return a.then(func() *Array { return sumWeights(a.binsBetween(edges), weights, edges.Size()+1).Slice(0, 1, -1) })
+	return a.then(func() *Array {
+		abort.On(weights.Err())
+		weights.refuseBooleans()
+		return sumWeights(a.binsBetween(edges), weights, weights.dtype, edges.Size()+1).Slice(0, 1, -1)
+	})
 }
 
 // binsBetween returns the bin of each element. It counts one bin below all edges, and one above.

@@ -22,26 +22,24 @@ const inSandbox = runtime.GOOS == "wasip1"
 // contents. A name after the path of the file selects an array of an archive or a column of a table: "/in/data/x" is
 // NumPy's np.load("/in/data")["x"]. A table's path may end with ?header=N, which says how many rows its header has.
 //
-// Integers must fit in int32. If the file has 64 bits for them, so must every result, which otherwise fails. Floats of
-// 64 bits are rounded to 32, with a notice on standard error. Uncompressed float32 under /in goes straight to the
-// device.
+// The array has the type of the file, except that float16 becomes float32. A table gives int64 or float64. Uncompressed
+// numbers under /in go straight to the device.
 //
 // With an error, Load returns a failed array, so one check at the end of a computation covers it too.
-func Load(path string) (*Array, error) { return load(path, nil, nil) }
+func Load(path string) (*Array, error) { return load(path, nil) }
 
-// LoadExact reads the same files as [Load], but does not narrow their numbers: a file of uint32, int64, uint64 or
-// float64 gives an array of that wide type, and a table gives int64 or float64. It fails for complex128.
-func LoadExact(path string) (*Array, error) { return load(path, nil, runKernel) }
+// LoadExact is the same as [Load].
+func LoadExact(path string) (*Array, error) { return Load(path) }
 
 // LoadRows reads the rows from start to end of a file that [Load] accepts, with the result of At(Range(start, end)).
 // Only those rows take device memory, so the file may be larger than the device, and than the largest array.
 func LoadRows(path string, start, end int) (*Array, error) {
-	return load(path, &span{start, end, 1}, nil)
+	return load(path, &span{start, end, 1})
 }
 
 // FileShape returns the shape of the array that Load would return. It needs no device memory.
 func FileShape(path string) (shape []int, err error) {
-	err = catch(func() { withFile(path, nil, func(s arrayFile) { shape = s.shape() }) })
+	err = catch(func() { withFile(path, func(s arrayFile) { shape = s.shape() }) })
 	return shape, err
 }
 
@@ -53,10 +51,10 @@ type arrayFile interface {
 	readRows(start, n int) *Array
 }
 
-// load reads a range of rows from a file, or the whole array if rows is nil. It narrows wide types if run is nil.
-func load(path string, rows *span, run runner) (*Array, error) {
+// load reads a range of rows from a file, or the whole array if rows is nil.
+func load(path string, rows *span) (*Array, error) {
 	a := try(func() (a *Array) {
-		withFile(path, run, func(s arrayFile) {
+		withFile(path, func(s arrayFile) {
 			switch {
 			case rows == nil:
 				a = s.readAll()
@@ -79,7 +77,7 @@ type pathSuffix struct {
 }
 
 // withFile calls use with the array at a path, and adds the path to its errors.
-func withFile(path string, run runner, use func(arrayFile)) {
+func withFile(path string, use func(arrayFile)) {
 	selected := pathSuffix{headerRows: table.DetectHeader}
 	path, rows, hasHeader := strings.Cut(path, "?header=")
 	if hasHeader {
@@ -98,7 +96,7 @@ func withFile(path string, run runner, use func(arrayFile)) {
 	}
 	abort.On(err)
 	defer file.Close()
-	if err := abort.Catch(func() { use(openFile(file, selected, run)) }); err != nil {
+	if err := abort.Catch(func() { use(openFile(file, selected)) }); err != nil {
 		abort.Errorf("%s: %w", filePath, err)
 	}
 }
@@ -120,7 +118,7 @@ func splitPath(path string) (file, name string) {
 
 // openFile recognises a file by its contents as a .npz archive, a .npy file or a text table, and opens the array or
 // column with the given name.
-func openFile(file *os.File, selected pathSuffix, run runner) arrayFile {
+func openFile(file *os.File, selected pathSuffix) arrayFile {
 	stat, err := file.Stat()
 	abort.On(err)
 	if stat.IsDir() {
@@ -130,13 +128,13 @@ func openFile(file *os.File, selected pathSuffix, run runner) arrayFile {
 	isArchive := npz.IsArchive(contents)
 	switch {
 	case !isArchive && !npy.IsFile(contents):
-		return openTable(file.Name(), contents, selected, run)
+		return openTable(file.Name(), contents, selected)
 	case selected.headerRows != table.DetectHeader:
 		abort.Errorf("only a table has a header; remove ?header= from the path")
 	case isArchive:
-		return openMember(file, npz.Open(contents, selected.name), run)
+		return openMember(file, npz.Open(contents, selected.name))
 	case selected.name != "":
 		abort.Errorf("a .npy file holds one array, which has no name; remove %q from the path", "/"+selected.name)
 	}
-	return openNPY(file, contents, run)
+	return openNPY(file, contents)
 }

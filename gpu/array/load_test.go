@@ -92,8 +92,8 @@ func TestLoadByName(t *testing.T) {
 	}
 }
 
-func TestLoadExactKeepsTheCellsOfATable(t *testing.T) {
-	have := must(must(array.LoadExact(tempFile(t, []byte("1700000001,0.1\n")))).Float64s())
+func TestLoadKeepsTheCellsOfATable(t *testing.T) {
+	have := must(must(array.Load(tempFile(t, []byte("1700000001,0.1\n")))).Float64s())
 	if fmt.Sprint(have) != "[1.700000001e+09 0.1]" {
 		t.Errorf("the cells are %v", have)
 	}

@@ -9,6 +9,7 @@ import (
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/kernel"
 )
 
 // Map runs a kernel on the device, once for each element of its arguments, and returns the array of its results. A
@@ -30,7 +31,7 @@ import (
 //   - [Sums], [Minima] and [Maxima] take themselves.
 //
 // The shapes of the first two kinds broadcast to that of the items. An array is converted to its parameter's type
-// unless that would truncate or round a float, and integers must fit.
+// unless that would truncate a float, and integers must fit.
 //
 // Map waits for the device. If an item panics or does not end, the error names it and its line. Outside the sandbox,
 // Map calls the function itself, so "go test" and debuggers work.
@@ -54,8 +55,7 @@ func MapAll(kernel any, args ...any) (results []*Array, err error) {
 	return results, err
 }
 
-// runKernel is the runner of every wide array.
-func runKernel(kernel any, args ...any) []*Array { return newMapping(kernel).run(args) }
+const wordSize = 4
 
 // Positions is the result of Iota.
 type Positions struct{ shape []int }
@@ -135,7 +135,7 @@ func (m *mapping) run(args []any) (results []*Array) {
 		}
 	}
 	items := count(m.shape)
-	rows := graph().Empty(items, m.rowSize/wordSize)
+	rows := graph().Empty(kernel.U32, items, m.rowSize/wordSize)
 	if items > 0 {
 		for _, arg := range m.arguments {
 			arg.broadcast(m.shape)
@@ -146,7 +146,7 @@ func (m *mapping) run(args []any) (results []*Array) {
 		copy(arg.cells, m.cells[arg.list][arg.firstCell:])
 	}
 	for _, r := range m.results {
-		results = append(results, r.extract(rows.AsWords(), m.shape))
+		results = append(results, r.extract(rows, m.shape))
 	}
 	return results
 }
@@ -171,7 +171,7 @@ func (m *mapping) addArgument(parameter reflect.Type, x any) {
 }
 
 // extract returns the array of one return value, given the result rows of all items and the items' shape.
-func (r result) extract(rows lazy.Words, items []int) *Array {
-	columns := rows.Columns(r.offset/wordSize, ceilDiv(r.size(), wordSize))
+func (r result) extract(rows *lazy.Tensor, items []int) *Array {
+	columns := rows.Range(1, r.offset/wordSize, ceilDiv(r.offset+r.size(), wordSize))
 	return r.decode(columns, slices.Concat(items, r.axes))
 }

@@ -30,7 +30,7 @@ type argument struct {
 
 	// The elements are laid out as in Go, either in the module or on the device.
 	data   []byte
-	words  *lazy.Words
+	tensor *lazy.Tensor
 	length int
 
 	// An item's position is item / divisor % length.
@@ -69,7 +69,7 @@ func newArgument(parameter reflect.Type, x any) *argument {
 	switch {
 	case isArray:
 		arg.takeArray(a, element)
-	case isIndex && isInteger(parameter) && count(index.shape)-1 <= integerRange(parameter).high:
+	case isIndex && isInteger(parameter) && dtypeOfGo(parameter).limits().contains(between(0, count(index.shape)-1)):
 		arg.source, arg.shape = fromPosition, index.shape
 	case isIndex:
 		abort.Errorf("an Iota needs an integer parameter that holds its %d positions, not %v", count(index.shape), parameter)
@@ -97,11 +97,14 @@ func (arg *argument) takeArray(a *Array, element reflect.Type) {
 	if !ok {
 		abort.Errorf("no array holds %v, whose numbers have several types; pass a Go value or slice", element)
 	}
+	if element.Kind() == reflect.Complex128 && !a.isReal() {
+		a = Stack(-1, a.Real(), a.Imag())
+	}
 	outer := a.rank() - len(layout.axes)
 	if outer < 0 || !slices.Equal(a.shape()[outer:], layout.axes) {
 		abort.Errorf("%v needs an array whose shape ends with %v, not one of shape %v", element, layout.axes, a.shape())
 	}
-	arg.words, arg.shape = new(layout.encode(a)), a.shape()[:outer]
+	arg.tensor, arg.shape = layout.encode(a), a.shape()[:outer]
 }
 
 // takeValue stores a single Go value, which every item gets.
@@ -159,22 +162,22 @@ func (arg *argument) broadcast(items []int) {
 	}
 	size, elements := int(arg.parameter.Size()), arg.bytes()
 	expanded := make([]byte, 0, count(items)*size)
-	for _, position := range Arange(arg.length).Reshape(shape...).BroadcastTo(items...).readIntegers(0, count(items)) {
+	for _, position := range Arange(arg.length).Reshape(shape...).BroadcastTo(items...).readAs[int32](0, count(items)) {
 		expanded = append(expanded, elements[int(position)*size:][:size]...)
 	}
-	arg.data, arg.words, arg.length, arg.divisor = expanded, nil, count(items), 1
+	arg.data, arg.tensor, arg.length, arg.divisor = expanded, nil, count(items), 1
 }
 
 // bytes returns a copy of the elements, which is aligned for every type.
 func (arg *argument) bytes() []byte {
-	if arg.words == nil {
+	if arg.tensor == nil {
 		data := alignedBytes(len(arg.data))
 		copy(data, arg.data)
 		return data
 	}
-	data := alignedBytes(arg.words.Len() * wordSize)
-	arg.words.Read(0, data)
+	data := alignedBytes(sizeOf(arg.tensor))
+	arg.tensor.Read(0, data)
 	return data
 }
 
-func alignedBytes(n int) []byte { return reinterpret[byte](make([]uint64, n/8+1))[:n] }
+func sizeOf(t *lazy.Tensor) int { return t.Len() * t.DType().ElementSize() }

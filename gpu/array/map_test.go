@@ -40,8 +40,7 @@ func TestMapErrors(t *testing.T) {
 		"range from -1 to 2":                      array.Map(lookUp, vector(2, -1), table),
 		"holds its 257 positions":                 array.Map(lookUp, array.Iota(257), table),
 		"takes uint8, .* not float64":             array.Map(lookUp, 0.5, table),
-		"would change an array of float32":        array.Map(lookUp, vector(0.0), table),
-		"would change an array of float64":        array.Map(lookUp, 0, array.FromSliceExact([]float64{1})),
+		"would change an array of float64":        array.Map(lookUp, vector(0.0), table),
 		`takes \[\]float32 or an array, not`:      array.Map(lookUp, 0, []float64{1}),
 		"not nil":                                 array.Map(lookUp, nil, table),
 		`shape ends with \[3\]`:                   array.Map(norm, array.Zeros(3, 2)),
@@ -65,25 +64,25 @@ func TestFailedMapLeavesAccumulatorsUnchanged(t *testing.T) {
 	}
 }
 
-func TestWideTypesKeepTheirBitsInFiles(t *testing.T) {
+func TestTypesKeepTheirBitsInFiles(t *testing.T) {
 	long := make([]float64, 300_000)
 	for i := range long {
 		long[i] = 1 / float64(i+1)
 	}
 	path := filepath.Join(t.TempDir(), "a.npy")
 	for _, a := range []*array.Array{
-		array.FromSliceExact([]uint32{0x7fa00001, math.MaxUint32}), array.FromSliceExact([]int64{math.MinInt64, -1}, 2, 1),
-		array.FromSliceExact([]uint64{math.MaxUint64}).Reshape(), array.FromSliceExact([]int64{}), vector(0.5, 2),
-		array.FromSliceExact(long),
+		array.FromSlice([]uint32{0x7fa00001, math.MaxUint32}), array.FromSlice([]int64{math.MinInt64, -1}, 2, 1),
+		array.FromSlice([]uint64{math.MaxUint64}).Reshape(), array.FromSlice([]int64{}), vector(0.5, 2),
+		array.FromSlice(long),
 	} {
 		must(0, a.Save(path))
-		loaded := must(array.LoadExact(path))
+		loaded := must(array.Load(path))
 		if loaded.DType() != a.DType() || loaded.String() != a.String() ||
 			!slices.Equal(must(loaded.Float64s()), must(a.Float64s())) {
 			t.Errorf("%v %v came back as %v %v", a.DType(), a, loaded.DType(), loaded)
 		}
 	}
-	if !slices.Equal(must(must(array.LoadExact(path)).Float64s()), long) {
+	if !slices.Equal(must(must(array.Load(path)).Float64s()), long) {
 		t.Error("the elements have changed")
 	}
 }

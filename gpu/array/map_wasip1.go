@@ -23,12 +23,12 @@ var fuelEstimates = sync.OnceValue(func() map[string]uint32 { return map[string]
 func (m *mapping) launch(rows *lazy.Tensor) {
 	items := count(m.shape)
 	cells := slices.Concat(m.cells[:]...)
-	operands := []lazy.Words{rows.AsWords(), uploadBytes(reinterpret[byte](cells))}
+	operands := []*lazy.Tensor{rows, uploadBytes(reinterpret[byte](cells))}
 	for _, arg := range m.arguments {
-		if arg.words == nil {
-			arg.words = new(uploadBytes(arg.data))
+		if arg.tensor == nil {
+			arg.tensor = uploadBytes(arg.data)
 		}
-		operands = append(operands, *arg.words)
+		operands = append(operands, arg.tensor)
 	}
 	abort.On(graph().Lend(operands, func(addresses []kernel.Operand) error {
 		call := kernel.Map{
@@ -56,7 +56,7 @@ func (m *mapping) launch(rows *lazy.Tensor) {
 // an item finds its element.
 func (arg *argument) encode(address kernel.Operand, items int) (source kernel.Argument, detail uint64) {
 	source = kernel.Argument{Type: kernel.I32Argument, Value: emptyInput}
-	if size := uint64(arg.words.Len() * wordSize); size > 0 {
+	if size := uint64(ceilDiv(sizeOf(arg.tensor), wordSize) * wordSize); size > 0 {
 		source = kernel.Argument{Type: kernel.InputArgument, Buffer: address.Buffer, Value: address.Offset, Size: size}
 	}
 	switch arg.source {
@@ -82,12 +82,8 @@ func (arg *argument) encode(address kernel.Operand, items int) (source kernel.Ar
 	return source, uint64(arg.divisor)<<32 | uint64(arg.length)
 }
 
-// uploadBytes returns the words that hold some bytes, of which the last is padded with zeros.
-func uploadBytes(data []byte) lazy.Words {
-	t, whole := graph().Empty(ceilDiv(len(data), wordSize)), len(data)/wordSize
-	t.Write(0, data[:whole*wordSize])
-	if rest := data[whole*wordSize:]; len(rest) > 0 {
-		t.Write(whole, slices.Concat(rest, make([]byte, wordSize-len(rest))))
-	}
-	return t.AsWords()
+func uploadBytes(data []byte) *lazy.Tensor {
+	t := graph().Empty(kernel.U8, len(data))
+	t.Write(0, data)
+	return t
 }

@@ -33,17 +33,17 @@ func load(t *testing.T, file []byte) *array.Array {
 
 func TestLoad(t *testing.T) {
 	for want, file := range map[string][]byte{
-		"[0.1 -2]":            npyFile("<f8", "False", "(2,)", []float64{0.1, -2}),
-		"[1.5]":               npyFile("<f2", "False", "(1,)", []uint16{0x3e00}),
-		"[(1+2i)]":            npyFile("<c16", "False", "(1,)", []float64{1, 2}),
-		"[[1 3]\n [2 255]]":   npyFile("|u1", "True", "(2, 2)", []byte{1, 2, 3, 255}),
-		"[258 -2]":            npyFile(">i2", "False", "(2,)", []byte{1, 2, 255, 254}),
-		"[2147483647 -1]":     npyFile("<i8", "False", "(2,)", []int64{1<<31 - 1, -1}),
-		"[true false]":        npyFile("|b1", "False", "(2,)", []bool{true, false}),
-		"551615 does not fit": npyFile("<u8", "False", "()", []int64{-1}),
-		"but the file has 4":  npyFile("<f4", "False", "(2,)", []float32{1}),
-		`x.npy: dtype "<U3"`:  npyFile("<U3", "False", "()", []int32{1, 2, 3}),
-		"[[1.5 2]\n [3 4]]":   []byte("1.5,2.0\n3.0,4.0\n"),
+		"[0.1 -2]":           npyFile("<f8", "False", "(2,)", []float64{0.1, -2}),
+		"[1.5]":              npyFile("<f2", "False", "(1,)", []uint16{0x3e00}),
+		"[(1+2i)]":           npyFile("<c16", "False", "(1,)", []float64{1, 2}),
+		"[[1 3]\n [2 255]]":  npyFile("|u1", "True", "(2, 2)", []byte{1, 2, 3, 255}),
+		"[258 -2]":           npyFile(">i2", "False", "(2,)", []byte{1, 2, 255, 254}),
+		"[2147483647 -1]":    npyFile("<i8", "False", "(2,)", []int64{1<<31 - 1, -1}),
+		"[true false]":       npyFile("|b1", "False", "(2,)", []bool{true, false}),
+		"9551615":            npyFile("<u8", "False", "()", []int64{-1}),
+		"but the file has 4": npyFile("<f4", "False", "(2,)", []float32{1}),
+		`x.npy: dtype "<U3"`: npyFile("<U3", "False", "()", []int32{1, 2, 3}),
+		"[[1.5 2]\n [3 4]]":  []byte("1.5,2.0\n3.0,4.0\n"),
 	} {
 		if have := load(t, file).String(); !strings.Contains(have, want) {
 			t.Errorf("the file gives %s, want %s", have, want)

@@ -4,82 +4,59 @@ import (
 	"math"
 	"math/bits"
 
-	"idlemesh/gpu/array/internal/lazy"
-	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/internal/runner/abort"
-	"idlemesh/gpu/kernel"
 )
+
+// mostProducts is the exponent beyond which repeated products are no more accurate than a logarithm.
+const mostProducts = 128
 
 // Pow returns a to the power of x. An integer cannot have a negative integer as its exponent, and a complex number
 // needs a whole one.
 func (a *Array) Pow(x Operand) *Array {
-	return a.binary(x, Int32, func(a, b *Array) *Array {
-		switch {
-		case a.wide != nil:
-			return widePower(a, b, x)
-		case a.dtype != Int32:
-			return a.narrowPower(b, x)
+	return a.binary(x, func(a, b *Array) *Array {
+		if a.dtype == Bool {
+			a, b = numeric(a, b)
 		}
-		result := a.from(unchecked).narrowPower(b, x).from(a.origin.with(b.origin))
-		return result.checked(func() *lazy.Tensor { return power(a.rounded(), b.rounded()).tensor() })
+		a = a.settled()
+		p, isNumber := realNumber(x)
+		isSmall := isNumber && math.Abs(p) <= mostProducts
+		switch exponents := toArray(x); {
+		case isSmall && p == math.Trunc(p) && (p >= 0 || !a.dtype.isInteger()):
+			return a.wholePower(int(p))
+		case exponents.dtype.isWhole() && (a.dtype.kind() != floatKind || exponents.bounds.magnitude() <= mostProducts):
+			return a.wholePowers(exponents.settled())
+		case isNumber && p == 0.5:
+			return a.Sqrt()
+		case isSmall && 2*p == math.Trunc(2*p):
+			return a.halfPower(p)
+		}
+		a.requireReal()
+		return power(a, b.settled())
 	})
 }
 
-// narrowPower implements Pow for narrow types. It prefers repeated multiplication and square roots to exp and log where
-// the exponent allows. The exponent is passed twice: b has the type of a, and x is the caller's operand.
-func (a *Array) narrowPower(b *Array, x Operand) *Array {
-	const mostProducts = 128 // Beyond this exponent, repeated products are no more accurate than a logarithm.
-	if exponents, ok := x.(*Array); ok && exponents.dtype <= Int32 {
-		if a.dtype != Float32 || exponents.bounds.magnitude() <= mostProducts {
-			return a.wholePowers(exponents.as(Int32))
-		}
-	}
-	p, whole, isNumber := realNumber(x)
-	switch {
-	case a.dtype == Int32 && (!whole || p < 0):
-		return a.wholePowers(b)
-	case a.dtype != Float32 && whole, isNumber && p == math.Trunc(p) && math.Abs(p) <= mostProducts:
-		return a.wholePower(int(p))
-	case isNumber && p == 0.5:
-		return a.Sqrt()
-	case isNumber && 2*p == math.Trunc(2*p) && math.Abs(p) <= mostProducts:
-		return a.halfPower(p)
-	}
-	return power(a.float(), b.float())
-}
-
-// widePower implements Pow for wide types. The exponent is passed twice: b has the type of a, and x is the caller's
-// operand. It aborts if an Int64 exponent is negative.
-func widePower(a, b *Array, x Operand) *Array {
-	if p, _, _ := realNumber(x); p == 0.5 { // NumPy has this shortcut too, which differs for -Inf.
-		return a.Sqrt()
-	}
-	result := a.call(a.kernelFor(own.PowerUint32, own.PowerInt64, own.PowerUint64, own.PowerFloat64), a, b)
-	if a.dtype == Int64 && result.Size() > 0 && b.Less(0).anyHolds() {
-		refuseNegativePower()
-	}
-	return result
-}
-
-func refuseNegativePower() {
-	abort.Errorf("an integer has no negative power; convert it with AsType(array.Float32)")
-}
-
-// wholePowers raises a to an array of integer exponents by repeated squaring. It aborts if a is Int32 and an exponent
-// is negative.
+// wholePowers raises a to an array of integer exponents by repeated squaring. It aborts if a holds integers and an
+// exponent is negative.
 func (a *Array) wholePowers(exponents *Array) *Array {
-	result, square, rest := Full(1), a, exponents.from(unchecked).Abs()
-	for range max(1, bits.Len(uint(exponents.bounds.magnitude()))) {
-		var lowest *Array
-		rest, lowest = rest.split(1)
-		result, square = Where(lowest, result.Mul(square), result), square.Square()
+	result, square := a.filled(1).Add(exponents.as(Int8).Mul(0).as(a.dtype)), a
+	if exponents.bounds.magnitude() > mostProducts || exponents.bounds.low < 0 && a.dtype.isInteger() {
+		if result.Add(a).Size() == 0 {
+			return result.Add(a)
+		}
+		exponents = exponents.measured()
 	}
-	switch {
-	case exponents.bounds.low >= 0 || result.Size() == 0:
-	case a.dtype != Int32:
+	if exponents.bounds.low < 0 && a.dtype.isInteger() {
+		abort.Errorf("an integer has no negative power; convert it with AsType(array.Float64)")
+	}
+	rest := exponents.as(Uint64)
+	if exponents.bounds.low < 0 {
+		rest = exponents.as(Int64).Abs().as(Uint64)
+	}
+	for bit := range max(1, bits.Len64(uint64(min(exponents.bounds.magnitude(), 1<<63)))) {
+		result, square = Where(rest.BitAnd(uint64(1)<<bit), result.Mul(square), result), square.Square()
+	}
+	if exponents.bounds.low < 0 {
 		return Where(exponents.Less(0), Full(1).Div(result), result)
-	case exponents.Min().readIntegers(0, 1)[0] < 0:
-		refuseNegativePower()
 	}
 	return result
 }
@@ -104,22 +81,26 @@ func (a *Array) halfPower(p float64) *Array {
 	root := Where(a.Equal(math.Inf(-1)), a, a.Sqrt()) // IEEE 754 gives -Inf the powers of +Inf, and -0 those of +0.
 	result := root.Mul(a.wholePower(int(math.Abs(p)))).Abs()
 	if p < 0 {
-		return floats(result.tensor().Apply(kernel.Reciprocal))
+		return Full(1).Div(result)
 	}
 	return result
 }
 
-// power computes base to the exponent for any floats, with the special cases of pow in IEEE 754.
-func power(base, exponent *lazy.Tensor) *Array {
-	x, p := floats(base), floats(exponent)
+// power computes x to the power of p for any floats of one type, with the special cases of pow in IEEE 754.
+func power(x, p *Array) *Array {
+	surelyWhole := 0x1p42 // Below this result, the error is less than 1/2.
+	if x.dtype == Float32 {
+		surelyWhole = 0x1p15
+	}
 	size := x.Abs()
 	result := Where(p.Equal(0).Or(size.Equal(1)), 1.0, size.Log().Mul(p).Exp())
-	isOdd := floats(unsigned(exponent, 2)).Equal(1)
+	isWhole, halves := p.Equal(p.Floor()), p.Mul(0.5)
+	isInteger := isWhole.And(p.Greater(0)).And(size.Equal(size.Floor())).And(result.Less(surelyWhole))
+	result = Where(isInteger, result.Round(), result)
+	isOdd := isWhole.And(halves.NotEqual(halves.Floor()))
 	result = Where(x.hasSignBit().And(isOdd), result.Neg(), result)
-	return Where(x.Less(0).And(x.IsFinite()).And(p.NotEqual(p.Floor())), math.NaN(), result)
+	return Where(x.Less(0).And(x.IsFinite()).And(isWhole.Not()), math.NaN(), result)
 }
 
-// hasSignBit returns where the float32 a is negative or -0.
-func (a *Array) hasSignBit() *Array {
-	return a.Minimum(floats(a.tensor().Apply(kernel.Reciprocal))).Less(0)
-}
+// hasSignBit returns where the floats a are negative or -0.
+func (a *Array) hasSignBit() *Array { return a.Minimum(Full(1).Div(a)).Less(0) }

@@ -1,44 +1,46 @@
 package array
 
 import (
-	"math"
-
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/kernel"
 )
 
+// A bilinearFunc returns sums of products of one element of x and one of y, as a matmul or a convolution does.
+type bilinearFunc func(x, y *lazy.Tensor) *lazy.Tensor
+
 // of applies f to arrays of any type. Each element of the result is a sum of the given number of products.
 func (f bilinearFunc) of(a, b *Array, terms int) *Array {
-	a, b = a.pair(b, Bool)
-	switch a.dtype {
-	case Bool:
-		return floats(f(a.tensor(), b.tensor())).NotEqual(0)
-	case Int32:
-		if terms > maxExact {
-			abort.Errorf("a sum of integer products has at most %d terms, not %d; use Mul and Sum", maxExact, terms)
-		}
-		result := f.ofIntegers(a, b, terms)
-		result.origin = a.origin.with(b.origin)
-		return result.checked(func() *lazy.Tensor { return f.estimate(a, b, terms) })
-	case Complex64:
-		x, y := a.complexParts(), b.complexParts()
-		return complexes(f(x.Re, y.Re).Sub(f(x.Im, y.Im)), f(x.Re, y.Im).Add(f(x.Im, y.Re)))
+	t := resultType(a, b)
+	switch {
+	case t.isWhole():
+		return f.ofIntegers(a.as(t), b.as(t), terms)
+	case t.kind() == floatKind:
+		return newArray(t, f(a.as(t).tensor(), b.as(t).tensor()))
 	}
-	return floats(f(a.tensor(), b.tensor()))
+	a, b = a.partsBeside(b), b.partsBeside(a)
+	switch {
+	case a.isReal():
+		return Complex(f.of(a, b.Real(), terms), f.of(a, b.Imag(), terms))
+	case b.isReal():
+		return Complex(f.of(a.Real(), b, terms), f.of(a.Imag(), b, terms))
+	}
+	x, y := f.of(a.Real(), b, terms), f.of(a.Imag(), b, terms)
+	return Complex(x.Real().Sub(y.Imag()), x.Imag().Add(y.Real()))
 }
 
-// estimate computes f in floats, so that the caller can tell whether the exact integer result has overflowed int32. The
-// estimate is infinite where the terms are so large that their rounding could hide an overflow.
-func (f bilinearFunc) estimate(a, b *Array, terms int) *lazy.Tensor {
-	const trusted = 1 << 46 // A sum of terms whose magnitudes add up to this is off by much less than 2^31.
-	x, y := a.rounded(), b.rounded()
-	if a.bounds.times(b.bounds).magnitude() <= trusted/max(terms, 1) {
-		return f(x, y)
+// ofIntegers computes in floats if those hold every sum exactly, because devices multiply them faster.
+func (f bilinearFunc) ofIntegers(a, b *Array, terms int) *Array {
+	exact, register := a.bounds.times(b.bounds).times(between(0, terms)), kernel.I64
+	switch size := exact.union(a.bounds).union(b.bounds).magnitude(); {
+	case size <= 1<<24:
+		register = kernel.F32
+	case size < maxExact && !graph().Target().GPU:
+		register = kernel.F64
 	}
-	isTrusted := f(x.Apply(kernel.Abs), y.Apply(kernel.Abs)).With(kernel.Less, trusted)
-	return isTrusted.Select(f(x, y), graph().Full(float32(math.Inf(1))))
+	sums := f(a.re.Cast(register), b.re.Cast(register))
+	return integers(Int64, sums.Cast(Int64.storageFor(exact)), exact).as(a.dtype)
 }
 
 // MatMul is NumPy's a @ b. It multiplies the matrices in the last two axes, and broadcasts over the others. A vector
@@ -52,14 +54,12 @@ func (a *Array) MatMul(b *Array) *Array {
 			abort.Errorf("cannot multiply shapes %v and %v", left, right)
 		}
 		switch {
-		case len(right) == 1 && len(left) <= 2 && a.wide == nil && b.wide == nil:
+		case len(right) == 1 && len(left) <= 2:
 			return bilinearFunc((*lazy.Tensor).MatVec).of(a, b, right[0])
 		case len(right) == 1:
 			return a.MatMul(b.ExpandDims(1)).Squeeze(-1)
 		case len(left) == 1:
 			return a.ExpandDims(0).MatMul(b).Squeeze(-2)
-		case a.wide != nil || b.wide != nil:
-			return matMulWide(a.pair(b, Bool))
 		}
 		return bilinearFunc((*lazy.Tensor).MatMul).of(a, b, left[len(left)-1])
 	})
@@ -73,10 +73,17 @@ const (
 	ModeFull  Mode = "full"  // every position at which the filter overlaps the array
 	ModeSame  Mode = "same"  // the middle of that, with the shape of the array
 	ModeValid Mode = "valid" // the positions at which the filter lies inside the array
+
+	// These modes are like ModeSame, but continue the array a b c beyond its ends as numpy.pad does.
+	ModeEdge      Mode = "edge"      // a a | a b c | c c
+	ModeReflect   Mode = "reflect"   // c b | a b c | b a
+	ModeSymmetric Mode = "symmetric" // b a | a b c | c b
+	ModeWrap      Mode = "wrap"      // b c | a b c | a b
 )
 
 // Convolve convolves the last axis of a with a vector, or the last two with a matrix. It is numpy.convolve or
-// scipy.signal.convolve2d, repeated for any earlier axes. The array counts as padded with zeros.
+// scipy.signal.convolve2d, repeated for any earlier axes. The array counts as padded with zeros, unless the
+// mode names another border.
 func (a *Array) Convolve(filter *Array, mode Mode) *Array {
 	return a.then(func() *Array {
 		if filter.rank() < 1 || filter.rank() > min(2, a.rank()) || filter.Size() == 0 {
@@ -117,13 +124,39 @@ func (a *Array) correlate(filters *Array, mode Mode, centre func(side int) int) 
 			padded = padded.Pad(axis, side-1, side-1)
 		case ModeSame:
 			padded = padded.Pad(axis, centre(side), side-1-centre(side))
+		case ModeEdge, ModeReflect, ModeSymmetric, ModeWrap:
+			padded = padded.extend(axis, centre(side), side-1-centre(side), mode)
 		case ModeValid:
 			if side > a.shape()[axis] {
 				abort.Errorf("a filter of %v does not fit inside %v", filters.shape()[2:], a.shape()[2:])
 			}
 		default:
-			abort.Errorf(`the mode is "full", "same" or "valid", not %q`, mode)
+			abort.Errorf(`the mode is "full", "same", "valid", "edge", "reflect", "symmetric" or "wrap", not %q`, mode)
 		}
 	}
 	return bilinearFunc((*lazy.Tensor).Correlate).of(padded, filters, count(filters.shape()[1:]))
+}
+
+// extend continues an axis at both ends, as a mode with a border says.
+func (a *Array) extend(axis, before, after int, mode Mode) *Array {
+	n := a.shape()[axis]
+	if n == 0 {
+		return a.Pad(axis, before, after)
+	}
+	border := func(start, length int) *Array {
+		positions := Arange(length).Add(start)
+		period := max(2*n-2, 1)
+		switch mode {
+		case ModeEdge:
+			positions = positions.Clip(0, n-1)
+		case ModeWrap:
+			positions = positions.Mod(n)
+		case ModeReflect:
+			positions = positions.Mod(period).Minimum(positions.Neg().Mod(period))
+		default:
+			positions = positions.Mod(2 * n).Minimum(positions.BitNot().Mod(2 * n))
+		}
+		return a.gather(axis, positions)
+	}
+	return Concat(axis, border(-before, before), a, border(n, after))
 }

@@ -15,11 +15,9 @@ func Eval(arrays ...*Array) error {
 	return catch(func() {
 		for _, a := range arrays {
 			abort.On(a.Err())
-			for _, part := range a.parts {
-				part.Eval()
-			}
-			if a.wide != nil {
-				a.wide.words.Eval()
+			a.re.Eval()
+			if a.im != nil {
+				a.im.Eval()
 			}
 		}
 	})
@@ -29,7 +27,7 @@ func Eval(arrays ...*Array) error {
 func (a *Array) Item() (item float64, err error) {
 	err = catch(func() {
 		if count(a.shape()) != 1 {
-			abort.Errorf("shape %v has %d elements, not one; use Float32s or Int32s", a.shape(), a.Size())
+			abort.Errorf("shape %v has %d elements, not one; use Float64s or Int64s", a.shape(), a.Size())
 		}
 		item = a.readAs[float64](0, 1)[0]
 	})
@@ -37,27 +35,21 @@ func (a *Array) Item() (item float64, err error) {
 }
 
 // Float32s returns the elements of a real array in row-major order, rounded to float32.
-func (a *Array) Float32s() (elements []float32, err error) {
-	if a.runner() != nil {
-		return a.readAll[float32]()
-	}
-	err = catch(func() { elements = a.AsType(Float32).readPart(0, 0, a.Size()) })
-	return elements, err
-}
+func (a *Array) Float32s() ([]float32, error) { return a.readAll[float32]() }
 
 // Int32s returns the elements of a real array in row-major order. It converts floats as AsType does, and fails if an
 // integer does not fit in int32.
-func (a *Array) Int32s() (elements []int32, err error) {
-	if a.runner() != nil {
-		return a.readAll[int32]()
-	}
-	err = catch(func() { elements = a.AsType(Int32).readIntegers(0, a.Size()) })
-	return elements, err
-}
+func (a *Array) Int32s() ([]int32, error) { return a.readAll[int32]() }
 
 // Complex64s returns the elements in row-major order, converted to complex64 as by AsType.
 func (a *Array) Complex64s() (elements []complex64, err error) {
-	err = catch(func() { elements = a.AsType(Complex64).readComplex(0, a.Size()) })
+	err = catch(func() { elements = reinterpret[complex64](a.readPairs[float32](0, count(a.shape()))) })
+	return elements, err
+}
+
+// Complex128s returns the elements in row-major order, converted to complex128.
+func (a *Array) Complex128s() (elements []complex128, err error) {
+	err = catch(func() { elements = reinterpret[complex128](a.readPairs[float64](0, count(a.shape()))) })
 	return elements, err
 }
 
@@ -76,7 +68,7 @@ func (a *Array) Uint32s() ([]uint32, error) { return a.readAll[uint32]() }
 // integer is negative.
 func (a *Array) Uint64s() ([]uint64, error) { return a.readAll[uint64]() }
 
-func (a *Array) readAll[T number]() (elements []T, err error) {
+func (a *Array) readAll[T goReal]() (elements []T, err error) {
 	err = catch(func() { elements = a.readAs[T](0, count(a.shape())) })
 	return elements, err
 }
@@ -84,42 +76,50 @@ func (a *Array) readAll[T number]() (elements []T, err error) {
 // The following methods read n elements from start on. After Eval they run no kernel, so write_outputs needs
 // no memory for the array.
 
-func (a *Array) readPart(part, start, n int) []float32 {
+// readAs converts the elements of a real array. An untyped array keeps the digits that T can hold.
+func (a *Array) readAs[T goReal](start, n int) []T {
 	abort.On(a.Err())
-	elements := make([]float32, n)
-	a.parts[part].Read(start, elements)
-	if !a.dtype.isWhole() {
-		noticeInfinities(elements)
-	}
-	return elements
+	a.requireReal()
+	data := alignedBytes(n * a.re.DType().ElementSize())
+	a.re.Read(start, data)
+	return convertElements[T](a.re.DType(), data)
 }
 
-func (a *Array) readIntegers(start, n int) []int32 {
-	abort.On(a.Err())
-	elements := make([]int32, n)
-	for part := range a.parts {
-		for i, limb := range a.readPart(part, start, n) {
-			elements[i] = elements[i]<<limbBits + int32(limb)
+// readPairs returns the real and the imaginary part of each element in turn.
+func (a *Array) readPairs[T float32 | float64](start, n int) []T {
+	pairs := make([]T, 2*n)
+	for i, part := range [...]*Array{a.Real(), a.Imag()} {
+		for j, x := range part.readAs[T](start, n) {
+			pairs[2*j+i] = x
 		}
 	}
-	return elements
+	return pairs
 }
 
-func (a *Array) readBooleans(start, n int) []bool {
-	elements := make([]bool, n)
-	for i, x := range a.readPart(0, start, n) {
-		elements[i] = x != 0
+// readBytes returns the elements as Go and files hold those of their type.
+func (a *Array) readBytes(start, n int) []byte {
+	switch a.dtype {
+	case Complex64:
+		return reinterpret[byte](a.readPairs[float32](start, n))
+	case Complex128:
+		return reinterpret[byte](a.readPairs[float64](start, n))
+	case Float32:
+		return reinterpret[byte](a.readAs[float32](start, n))
+	case Float64:
+		return reinterpret[byte](a.readAs[float64](start, n))
+	case Int64:
+		return reinterpret[byte](a.readAs[int64](start, n))
+	case Uint64:
+		return reinterpret[byte](a.readAs[uint64](start, n))
 	}
-	return elements
-}
-
-func (a *Array) readComplex(start, n int) []complex64 {
-	elements := make([]complex64, n)
-	re, im := a.readPart(0, start, n), a.readPart(1, start, n)
-	for i := range elements {
-		elements[i] = complex(re[i], im[i])
+	// A small integer may be in a register type, of which it is the first bytes.
+	size := a.re.DType().ElementSize()
+	data := alignedBytes(n * size)
+	a.re.Read(start, data)
+	for i := 1; i < n && size > a.dtype.width(); i++ {
+		copy(data[i*a.dtype.width():], data[i*size:][:a.dtype.width()])
 	}
-	return elements
+	return data[:n*a.dtype.width()]
 }
 
 // As in NumPy, an array of more than maxPrinted elements shows only printedEdge elements at each end of an axis.
@@ -158,19 +158,23 @@ func (a *Array) format(shape []int, start int) string {
 
 // element reads the element at the row-major position i as a Go value, for printing.
 func (a *Array) element(i int) any {
-	switch a.dtype {
-	case Bool:
-		return a.readBooleans(i, 1)[0]
-	case Int32:
-		return a.readIntegers(i, 1)[0]
-	case Complex64:
-		return a.readComplex(i, 1)[0]
-	case Uint32, Uint64:
+	switch a.dtype.kind() {
+	case boolKind:
+		return a.readAs[uint8](i, 1)[0] != 0
+	case unsignedKind:
 		return a.readAs[uint64](i, 1)[0]
-	case Int64:
+	case signedKind:
 		return a.readAs[int64](i, 1)[0]
-	case Float64:
-		return a.readAs[float64](i, 1)[0]
 	}
-	return a.readPart(0, i, 1)[0]
+	data := a.readBytes(i, 1)
+	switch a.dtype {
+	case Float32:
+		return reinterpret[float32](data)[0]
+	case Float64:
+		return reinterpret[float64](data)[0]
+	case Complex64:
+		return reinterpret[complex64](data)[0]
+	default:
+		return reinterpret[complex128](data)[0]
+	}
 }

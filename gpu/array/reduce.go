@@ -4,107 +4,79 @@ import (
 	"slices"
 
 	"idlemesh/gpu/array/internal/lazy"
-	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/kernel"
 )
 
-type binaryFunc func(*Array, Operand) *Array
-
-// A reduction is an associative operation such as a sum, in three forms: for the built-in reduce kernel, for the own
-// kernels of wide types, and as an elementwise function of two arrays.
-type reduction struct {
-	function kernel.Function
-	op       own.Op
-	combine  binaryFunc
-	identity Operand // is nil if an empty axis is an error
-}
-
-func sum() reduction     { return reduction{kernel.ReduceSum, own.Add, (*Array).Add, 0} }
-func product() reduction { return reduction{kernel.ReduceProduct, own.Mul, (*Array).Mul, 1} }
-func minimum() reduction { return reduction{kernel.ReduceMin, own.Min, (*Array).Minimum, nil} }
-func maximum() reduction { return reduction{kernel.ReduceMax, own.Max, (*Array).Maximum, nil} }
-
 // Sum adds the elements along the given axes, or along all. It adds in blocks, so its error grows slowly with their
-// number. The sum of booleans is their count. A sum of int32 that does not fit in int32 is an error.
+// number. Integers give 64 bits, and the sum of booleans is their count.
 func (a *Array) Sum(axes ...int) *Array {
-	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(sum(), axes) })
+	return a.then(func() *Array { return a.reduce(kernel.Plus, a.dtype.accumulator(), axes) })
 }
 
-// Prod multiplies the elements along the given axes, or along all.
+// Prod multiplies the elements along the given axes, or along all. Integers give 64 bits.
 func (a *Array) Prod(axes ...int) *Array {
-	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(product(), axes) })
+	return a.then(func() *Array { return a.reduce(kernel.Times, a.dtype.accumulator(), axes) })
 }
 
-// withoutOverflow applies a sum or product that NumPy would compute in 64 bits, and must not silently wrap in 32. If
-// the bounds leave an overflow open, it waits for the device, and compares the result with the same operation on
-// floats.
-func (a *Array) withoutOverflow(operation func(*Array) *Array) *Array {
-	x := a.atLeast(Int32)
-	if x.dtype == Uint32 {
-		x = x.AsType(Uint64)
+// accumulator returns the type of sums and products.
+func (t DType) accumulator() DType {
+	switch t.kind() {
+	case boolKind, signedKind:
+		return Int64
+	case unsignedKind:
+		return Uint64
 	}
-	result := operation(x).from(max(x.origin, fromDefault))
-	if result.dtype != Int32 || result.bounds != anyInt32() {
-		return result
-	}
-	return try(func() *Array {
-		measured, hasWrapped := result.measure(operation(floats(x.rounded())).tensor())
-		if hasWrapped {
-			abort.Errorf("the result does not fit in int32; convert the array with Widen(array.Int64) or " +
-				"AsType(array.Float32) first")
-		}
-		return measured
-	})
+	return t
 }
 
 // Min returns the smallest element along the given axes, or along all. It is NaN if any element is.
-func (a *Array) Min(axes ...int) *Array { return a.reduce(minimum(), axes) }
+func (a *Array) Min(axes ...int) *Array { return a.extremeAlong(kernel.Least, axes) }
 
 // Max returns the largest element along the given axes, or along all. It is NaN if any element is.
-func (a *Array) Max(axes ...int) *Array { return a.reduce(maximum(), axes) }
+func (a *Array) Max(axes ...int) *Array { return a.extremeAlong(kernel.Most, axes) }
+
+func (a *Array) extremeAlong(f kernel.Function, axes []int) *Array {
+	return a.then(func() *Array {
+		a.requireReal()
+		for _, axis := range a.reducedAxes(axes) {
+			if a.shape()[axis] == 0 {
+				abort.Errorf("axis %d of shape %v is empty, so it has no extreme", axis, a.shape())
+			}
+		}
+		return a.reduce(f, a.dtype, axes)
+	})
+}
 
 // Any returns whether some element is nonzero along the given axes, or along all.
 func (a *Array) Any(axes ...int) *Array {
-	either := reduction{kernel.ReduceMax, own.Max, (*Array).Or, false}
-	return a.then(func() *Array { return a.as(Bool) }).reduce(either, axes)
+	return a.then(func() *Array { return a.as(Bool).reduce(kernel.Most, Bool, axes) })
 }
 
 // anyHolds waits for the device to learn whether some element is nonzero.
-func (a *Array) anyHolds() bool { return a.Any().readBooleans(0, 1)[0] }
+func (a *Array) anyHolds() bool { return a.Any().readAs[uint8](0, 1)[0] != 0 }
 
 // All returns whether every element is nonzero along the given axes, or along all.
 func (a *Array) All(axes ...int) *Array { return a.Not().Any(axes...).Not() }
 
-// Mean returns the average along the given axes, or along all.
+// Mean returns the average along the given axes, or along all. For integers, it gives float64.
 func (a *Array) Mean(axes ...int) *Array {
-	if a.Err() == nil && a.hasLimbs() {
-		return try(func() *Array {
-			a.noticeRounding()
-			pivot, deviations := a.centred(axes)
-			return deviations.Mean(axes...).Add(pivot)
-		})
-	}
-	total := a.atLeast(Float32).Sum(axes...)
-	return total.Div(a.Size() / max(total.Size(), 1))
+	return a.then(func() *Array {
+		t := a.dtype
+		if t.isWhole() {
+			t = Float64
+		}
+		total := a.reduce(kernel.Plus, t, axes)
+		return total.Div(a.Size() / max(total.Size(), 1))
+	})
 }
 
 // Var returns the variance along the given axes, or along all. As in NumPy, it divides by the number of elements.
 func (a *Array) Var(axes ...int) *Array {
 	return a.then(func() *Array {
-		x := a
-		if a.dtype == Int32 {
-			_, x = a.centred(axes)
-		}
-		return x.Sub(x.Mean(axes...).Reshape(a.keptShape(axes)...)).squaredNorm().Mean(axes...)
+		mean := a.Mean(axes...).Reshape(a.keptShape(axes)...)
+		return a.Sub(mean).squaredNorm().Mean(axes...)
 	})
-}
-
-// centred returns integers near the means of the integers a, and the deviations from them, both as floats. It subtracts
-// before it rounds, because rounding large integers such as Unix times would lose their spread.
-func (a *Array) centred(axes []int) (pivot, deviations *Array) {
-	whole := truncate(floats(a.rounded()).Mean(axes...).tensor())
-	return floats(whole.tensor()), floats(difference(a, whole.Reshape(a.keptShape(axes)...)))
 }
 
 // keptShape returns the shape of a reduction that keeps its axes with length 1.
@@ -131,66 +103,57 @@ func (a *Array) reducedAxes(list []int) []int {
 	return axes
 }
 
-// reduce applies r along the listed axes, or along all if the list is empty, and drops those axes from the shape.
-func (a *Array) reduce(r reduction, list []int) *Array {
-	return a.then(func() *Array {
-		axes := a.reducedAxes(list)
-		var shape []int
-		for axis, n := range a.shape() {
-			if !slices.Contains(axes, axis) {
-				shape = append(shape, n)
-			} else if n == 0 && r.identity == nil {
-				abort.Errorf("axis %d of shape %v is empty, so it has no extreme", axis, a.shape())
-			}
+// reduce folds the listed axes, or all if the list is empty, in the type t. It drops those axes from the shape.
+func (a *Array) reduce(f kernel.Function, t DType, list []int) *Array {
+	axes := a.reducedAxes(list)
+	var shape []int
+	for axis, n := range a.shape() {
+		if !slices.Contains(axes, axis) {
+			shape = append(shape, n)
 		}
-		result := a
+	}
+	switch {
+	case a.Size() == 0:
+		return toArray(f == kernel.Times).as(t).BroadcastTo(shape...)
+	case f == kernel.Times && !a.isReal():
+		return a.settled().productInHalves(axes).Reshape(shape...)
+	case !a.dtype.isWhole():
+		a = a.settled()
+	}
+	bounds := a.bounds.folded(f, a.Size()/count(shape))
+	register := t.storageFor(bounds).Register()
+	result := a.each(func(part *lazy.Tensor) *lazy.Tensor {
 		for _, axis := range axes {
-			result = r.along(result, axis)
+			part = part.Reduce(f, axis, register)
 		}
-		return result.Reshape(shape...)
+		return part.Cast(register).Reshape(shape...)
 	})
+	result.dtype, result.typing, result.bounds = t, typed, bounds.in(t)
+	return result
 }
 
-// along reduces one axis to length 1.
-func (r reduction) along(a *Array, axis int) *Array {
-	n := a.shape()[axis]
-	if n == 0 {
-		return a.filled(r.identity, replaced(a.shape(), axis, 1)...)
+// folded returns the bounds of the exact results of a reduction or a scan of n terms.
+func (i interval) folded(f kernel.Function, n int) interval {
+	switch {
+	case f == kernel.Plus:
+		return i.times(between(1, n))
+	case f == kernel.Times && i.magnitude() <= 1:
+		return interval{min(i.low, 0), 1}
+	case f == kernel.Times:
+		return Float64.limits()
 	}
-	if a.wide != nil {
-		for a.shape()[axis] > 1 {
-			a = a.fold(r.op, axis, false)
+	return i
+}
+
+// productInHalves multiplies along some axes as a binary tree of elementwise operations.
+func (a *Array) productInHalves(axes []int) *Array {
+	for _, axis := range axes {
+		for n := a.shape()[axis]; n > 1; n = a.shape()[axis] {
+			products := a.Slice(axis, 0, n/2).Mul(a.Slice(axis, n/2, n/2*2))
+			a = Concat(axis, products, a.Slice(axis, n/2*2, End))
 		}
-		return a
 	}
-	bounds, kernelSuffices := a.bounds, len(a.parts) == 1
-	switch r.function {
-	case kernel.ReduceSum:
-		bounds = bounds.times(interval{1, n})
-		kernelSuffices = a.dtype != Int32 || bounds.isExact()
-	case kernel.ReduceProduct:
-		kernelSuffices = a.dtype == Float32
-	}
-	if !kernelSuffices {
-		return r.inHalves(a.from(unchecked), axis).from(a.origin)
-	}
-	result := a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Reduce(r.function, axis) })
-	result.bounds = bounds
-	return result
-}
-
-// inHalves reduces an axis as a binary tree of elementwise operations.
-func (r reduction) inHalves(a *Array, axis int) *Array {
-	n := a.shape()[axis]
-	if n == 1 {
-		return a
-	}
-	half := n / 2
-	result := r.inHalves(r.combine(a.Slice(axis, 0, half), a.Slice(axis, half, 2*half)), axis)
-	if n%2 == 1 {
-		return r.combine(result, a.Slice(axis, -1, End))
-	}
-	return result
+	return a
 }
 
 // ArgMin returns the position of the first smallest element along an axis, or that of the first NaN.
@@ -202,7 +165,11 @@ func (a *Array) ArgMax(axis int) *Array { return a.firstPosition(a.Max(axis), ax
 func (a *Array) firstPosition(extreme *Array, axis int) *Array {
 	return extreme.then(func() *Array {
 		axis := a.axis(axis)
-		found := a.Equal(extreme.ExpandDims(axis)).Or(a.IsNaN())
+		x := a.settled()
+		found := x.Equal(extreme.ExpandDims(axis))
+		if !x.dtype.isWhole() {
+			found = found.Or(x.IsNaN())
+		}
 		return Where(found, a.positions(axis), a.shape()[axis]-1).Min(axis)
 	})
 }

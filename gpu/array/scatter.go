@@ -5,30 +5,38 @@ import (
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/kernel"
 )
 
 // With returns the array that NumPy's a[index] = value would leave, and does not change a. For example,
 // u = u.With(0, "1:-1") is u[1:-1] = 0. If a position repeats, its last value counts.
 //
-// With reuses the memory of a if the program has no other use for it.
+// It fails if the type of a cannot hold every value of the other's type. An untyped array takes the width of the value
+// instead. With reuses the memory of a if the program has no other use for it.
 func (a *Array) With(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
-		values := a.assignable(a.operand(value, Bool))
+		values := a.assignable(value)
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
-		return a.update(index, values, nil, (*Array).setRows)
+		return a.update(index, values, nil, func(table, numbers, rows *Array) *Array {
+			return table.scatter(0, numbers, rows)
+		})
 	})
 }
 
-// assignable converts values to the type of a for an assignment into a. The converted values carry the origin that the
-// updated array must have.
-func (a *Array) assignable(values *Array) *Array {
-	o := a.origin
-	if o != from32Bits && values.dtype == Int32 {
-		o = o.with(values.origin)
+// assignable returns the values for an assignment into a, and aborts if that would narrow them.
+func (a *Array) assignable(value Operand) *Array {
+	values := toArray(value)
+	values.requireFit(a)
+	if a.typing == typed && resultType(a, values) != a.dtype {
+		abort.Errorf("an array of %v would narrow the values, which need %v; convert one of them with AsType", a.dtype,
+			resultType(a, values))
 	}
-	return values.fitted(a.dtype, a.runner()).from(o)
+	if a.typing == typed {
+		return values.as(a.dtype)
+	}
+	return values
 }
 
 // wholeMask returns the index if it is one mask with the shape of a, and otherwise nil.
@@ -44,16 +52,15 @@ func (a *Array) wholeMask(index []Index) *Array {
 }
 
 // AddAt returns the array that numpy.add.at(a, index, value) would leave, and does not change a. A position that
-// repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram. The sums are as accurate as those of Sum.
+// repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram. It refuses what With does.
 func (a *Array) AddAt(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
-		values := a.operand(value, Bool)
-		if commonType(values.dtype, a.dtype) != a.dtype {
-			abort.Errorf("cannot add %v to an array of %v; convert that with AsType", values.dtype, a.dtype)
-		}
-		return a.update(index, a.assignable(values), (*Array).Add, (*Array).addRows)
+		a, values := a.pair(a.assignable(value))
+		return a.settled().update(index, values.settled(), (*Array).Add, (*Array).addRows)
 	})
 }
+
+type binaryFunc func(*Array, Operand) *Array
 
 // update returns a with the elements that index selects combined with values. An index of only integers and slices
 // selects a view, which onView combines with the values; a nil onView overwrites the view. An index with arrays selects
@@ -72,72 +79,38 @@ func (a *Array) update(
 	}
 	switch {
 	case count(values.shape()) == 0:
-		return a
+		return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0] }, a, values)
 	case s.rows == nil && onView == nil:
 		return s.replaceView(a, values)
 	case s.rows == nil:
 		return s.replaceView(a, onView(s.view(a), values))
 	}
-	numbers := s.rows
-	if numbers.rank() != 1 { // A vector is not reshaped, so that it keeps its cached mostRepeats.
-		numbers = numbers.Reshape(-1)
-	}
-	table := onRows(s.table().enter(s.view(a)), numbers, s.picked().enter(values))
+	table := onRows(s.table().enter(s.view(a)), s.rows, s.picked().enter(values))
 	return s.replaceView(a, s.table().leave(table))
 }
 
-// addRows is a scatter-add: it returns the matrix a with rows[i] added to row numbers[i], for each i.
+// scatter returns the matrix a after rows[i] has gone to row numbers[i], for each i and with the flags of
+// array_scatter.
+func (a *Array) scatter(flags uint16, numbers, rows *Array) *Array {
+	positions := numbers.indices()
+	return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].Scatter(flags, positions, t[1]) }, a, rows)
+}
+
+// addRows returns the matrix a with rows[i] added to row numbers[i], for each i. Both have one type.
 func (a *Array) addRows(numbers, rows *Array) *Array {
-	switch n := numbers.Size(); {
-	case a.wide != nil:
-		return a.addWideRows(numbers, rows)
-	case a.dtype >= Float32:
-		return a.addFloatRows(numbers, rows)
-	case n > maxExact, n > tileLen && a.shape()[0] <= maxCopiedRows && rows.bounds.magnitude() <= 1:
-		first := a.addRows(numbers.Slice(0, 0, n/2), rows.Slice(0, 0, n/2))
-		return first.addRows(numbers.Slice(0, n/2, End), rows.Slice(0, n/2, End))
-	}
-	words := numbers.words()
-	sums := bilinearFunc(func(x, factor *lazy.Tensor) *lazy.Tensor {
-		return graph().Full(0, a.shape()...).AddRows(words, x.Mul(factor))
-	})
-	return a.Add(sums.of(rows, Full(true), numbers.Size()))
-}
-
-// addWideRows is addRows for wide types. It sorts the rows by their destination, and does a segmented prefix sum in
-// doubling steps, until the last row for each destination holds the sum of all its rows.
-func (a *Array) addWideRows(numbers, rows *Array) *Array {
-	order := numbers.ArgSort(0)
-	sorted, sums := numbers.At(order), rows.At(order)
-	for distance := 1; distance < numbers.Size(); distance *= 2 {
-		isSame := sorted.Slice(0, distance, End).Equal(sorted.Slice(0, 0, -distance))
-		if !isSame.anyHolds() {
-			break
+	const mostFloat32Terms = 64 // The kernel adds in order, which would lose digits in a longer sum.
+	switch t := a.dtype; {
+	case t.isWhole():
+		added := rows.bounds.times(between(0, numbers.Size()))
+		exact := a.bounds.combined(kernel.Plus, added)
+		register := t.storageFor(exact.union(rows.bounds)).Register()
+		sums := a.re.Cast(register).Scatter(kernel.Accumulate, numbers.indices(), rows.re.Cast(register))
+		if t == Bool {
+			return newArray(Int32, sums).as(Bool)
 		}
-		earlier := Where(isSame.ExpandDims(1), sums.Slice(0, 0, -distance), 0)
-		sums = sums.Add(earlier.Pad(0, distance, 0))
+		return integers(t, sums.Cast(t.storageFor(exact)), exact)
+	case t.width() == 4 && numbers.Size() > mostFloat32Terms:
+		return a.as(t.widest()).addRows(numbers, rows.as(t.widest())).as(t)
 	}
-	return a.Add(a.filled(0, a.shape()...).setRows(sorted, sums))
-}
-
-// setRows returns the matrix a with row numbers[i] replaced by rows[i], for each i. If a number repeats, its last row
-// wins. The built-in kernel can only scatter-add, so setRows first finds the last source row for each destination.
-func (a *Array) setRows(numbers, rows *Array) *Array {
-	order := numbers.ArgSort(0)
-	sorted := numbers.At(order)
-	isLast := sorted.NotEqual(Concat(0, sorted.Slice(0, 1, End), Full(nowhere, 1)))
-	sources := order.Add(1).scatter(Where(isLast, sorted, nowhere), a.shape()[0]).Sub(1)
-	return Where(sources.NotEqual(nowhere).ExpandDims(1), rows.takeRows(sources), a)
-}
-
-// nowhere is a position that scatter ignores.
-const nowhere = -1
-
-// scatter returns an integer vector of length n, which has a[i] at positions[i] and zero elsewhere. The positions must
-// be distinct.
-func (a *Array) scatter(positions *Array, n int) *Array {
-	words := positions.words()
-	return a.each(func(t *lazy.Tensor) *lazy.Tensor {
-		return graph().Full(0, n, 1).AddRows(words, t).Reshape(n)
-	}).within(a.bounds.union(interval{}))
+	return a.scatter(kernel.Accumulate, numbers, rows)
 }

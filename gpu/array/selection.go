@@ -118,37 +118,42 @@ func (s *selection) pick(positions *Array, lengths []int) {
 	s.viewShape = append(s.viewShape, n)
 	positions = positions.checkedPositions(n)
 	if s.rows != nil {
-		positions = s.rows.Mul(n).Add(positions)
+		earlier := count(s.table().shape[:len(s.pickedAxes)-1])
+		positions = s.rows.fromStart(earlier).Mul(n).Add(positions.fromStart(n))
 	}
 	s.rows = positions
 }
 
-// checkedPositions resolves negative positions for an axis of length n. It waits for the device only if the bounds
-// leave open whether all are in range.
+// checkedPositions aborts unless all elements are positions on an axis of length n. It waits for the device only if the
+// bounds leave that open.
 func (a *Array) checkedPositions(n int) *Array {
 	abort.On(a.Err())
 	if !a.dtype.isInteger() {
-		abort.Errorf("positions must be integers, not %v; convert them with AsType(array.Int32)", a.dtype)
+		abort.Errorf("positions must be integers, not %v; convert them with AsType(array.Int64)", a.dtype)
 	}
-	a = a.fitted(Int32, nil)
-	if (interval{0, n - 1}).contains(a.bounds) {
-		return a // The same array keeps its cached mostRepeats.
+	if a.Size() == 0 {
+		return a.within(interval{})
 	}
-	if valid := (interval{-n, n - 1}); a.Size() > 0 && !valid.contains(a.bounds) {
-		actual := a.actualBounds()
-		host.Index(int64(actual.low), n)
-		host.Index(int64(actual.high), n)
-		a = a.within(actual)
+	if !between(-n, n-1).contains(a.bounds) {
+		a = a.measured()
+		host.Index(saturate[int64](a.bounds.low), n)
+		host.Index(saturate[int64](a.bounds.high), n)
 	}
-	if a.bounds.low < 0 {
-		a = Where(a.Less(0), a.from(unchecked).Add(n), a)
+	return a
+}
+
+// fromStart returns checked positions on an axis of length n as Int64, without negative ones.
+func (a *Array) fromStart(n int) *Array {
+	a = a.as(Int64)
+	if a.Size() == 0 || a.bounds.low >= 0 {
+		return a
 	}
-	return a.within(interval{0, max(n-1, 0)})
+	return Where(a.Less(0), a.Add(n), a).within(between(0, n-1))
 }
 
 // view applies the integers and slices.
 func (s *selection) view(a *Array) *Array {
-	if s.reversed == nil && a.wide == nil {
+	if s.reversed == nil {
 		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.SliceAs(s.viewShape, 0, s.strides...) })
 	}
 	return s.flip(a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Slice(0, s.strides...) })).Reshape(s.viewShape...)
@@ -167,12 +172,16 @@ func (s *selection) replaceView(a, view *Array) *Array {
 	for i, stride := range s.strides {
 		shape[i] = stride.Count
 	}
-	part := s.flip(view.Reshape(shape...))
-	if slices.Equal(shape, a.shape()) {
-		return part
+	if s.reversed != nil || s.rows != nil { // A mask has merged its axes.
+		view = s.flip(view.Reshape(shape...))
 	}
-	strides := s.strides
-	return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].Replace(strides, t[1]) }, a, part)
+	strides, isWhole := s.strides, slices.Equal(shape, a.shape())
+	return merge(func(t []*lazy.Tensor) *lazy.Tensor {
+		if isWhole {
+			return t[1].Reshape(shape...)
+		}
+		return t[0].Replace(strides, t[1])
+	}, a, view)
 }
 
 // shape returns the shape of the selected elements.

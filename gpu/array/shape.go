@@ -41,9 +41,6 @@ func (a *Array) Reshape(shape ...int) *Array {
 		if count(lengths) != a.Size() {
 			abort.Errorf("cannot reshape %v to %v", a.shape(), shape)
 		}
-		if a.wide != nil {
-			return wideArray(a.dtype, a.wide.words, lengths, a.wide.run)
-		}
 		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Reshape(lengths...) })
 	})
 }
@@ -116,8 +113,8 @@ func (a *Array) Slice(axis, start, end int) *Array {
 // Flip reverses the order along an axis.
 func (a *Array) Flip(axis int) *Array {
 	return a.then(func() *Array {
-		n := a.shape()[a.axis(axis)]
-		return a.Take(axis, Full(n-1).Sub(Arange(n)))
+		axis := a.axis(axis)
+		return a.gather(axis, Full(a.shape()[axis]-1).Sub(Arange(a.shape()[axis])))
 	})
 }
 
@@ -133,11 +130,10 @@ func (a *Array) Roll(axis, shift int) *Array {
 func (a *Array) Pad(axis, before, after int) *Array {
 	return a.then(func() *Array {
 		axis := a.axis(axis)
-		zeros := func(n int) *lazy.Tensor { return graph().Full(0, replaced(a.shape(), axis, n)...) }
-		if a.wide != nil {
-			return Concat(axis, booleans(zeros(before)), a, booleans(zeros(after)))
-		}
-		padded := a.each(func(t *lazy.Tensor) *lazy.Tensor { return lazy.Concat(axis, zeros(before), t, zeros(after)) })
+		padded := a.each(func(t *lazy.Tensor) *lazy.Tensor {
+			zeros := func(n int) *lazy.Tensor { return graph().Zeros(t.DType(), replaced(t.Shape(), axis, n)...) }
+			return lazy.Concat(axis, zeros(before), t, zeros(after))
+		})
 		padded.bounds = a.bounds.union(interval{})
 		return padded
 	})

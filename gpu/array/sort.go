@@ -2,54 +2,41 @@ package array
 
 import (
 	"idlemesh/gpu/array/internal/lazy"
-	"idlemesh/gpu/array/internal/own"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/kernel"
 )
 
 // Sort orders the elements along an axis, from the smallest to the largest and then NaN.
 func (a *Array) Sort(axis int) *Array {
-	return a.then(func() *Array {
-		a.requireReal()
-		if a.hasLimbs() || a.wide != nil {
-			return a.TakeAlong(axis, a.ArgSort(axis))
-		}
-		return a.MoveAxis(axis, -1).each(func(t *lazy.Tensor) *lazy.Tensor {
-			sorted, _ := t.SortRows()
-			return sorted
-		}).MoveAxis(-1, axis)
-	})
+	return a.then(func() *Array { return a.sorted(axis, 0, a.shape()[a.axis(axis)]) })
 }
 
 // ArgSort returns the positions that Sort takes its elements from. Equal elements keep their order.
 func (a *Array) ArgSort(axis int) *Array {
-	return a.then(func() *Array {
-		a.requireReal()
-		if digits := a.sortDigits(); digits != nil { // This is a radix sort.
-			order := digits[0].ArgSort(axis)
-			for _, digit := range digits[1:] {
-				order = order.TakeAlong(axis, digit.TakeAlong(axis, order).ArgSort(axis))
-			}
-			return order
-		}
-		_, positions := a.MoveAxis(axis, -1).tensor().SortRows()
-		return fromWords(positions, interval{0, max(a.Dim(axis)-1, 0)}).MoveAxis(-1, axis)
-	})
+	return a.then(func() *Array { return a.sorted(axis, kernel.Positions, a.shape()[a.axis(axis)]) })
 }
 
-// sortDigits prepares a radix sort for elements that one float32 cannot hold. It maps them to keys with the same order,
-// and returns the keys' digits, least significant first. It returns nil if the kernel can sort a directly.
-func (a *Array) sortDigits() (digits []*Array) {
-	switch {
-	case a.hasLimbs():
-		return []*Array{floats(a.parts[1]), floats(a.parts[0])}
-	case a.wide == nil:
-		return nil
+// TopK returns the k largest elements along an axis in descending order, and their positions, like torch.topk. NaN
+// counts as the largest, and of equal elements the earlier comes first. For a small k, it is much faster than Sort.
+func (a *Array) TopK(axis, k int) (values, positions *Array) {
+	positions = a.then(func() *Array {
+		if k < 0 || k > a.shape()[a.axis(axis)] {
+			abort.Errorf("axis %d of shape %v does not have %d elements", axis, a.shape(), k)
+		}
+		return a.sorted(axis, kernel.Descending|kernel.Positions, k)
+	})
+	return positions.then(func() *Array { return a.settled().TakeAlong(axis, positions) }), positions
+}
+
+// sorted returns the first k results of array_sort along an axis.
+func (a *Array) sorted(axis int, flags uint16, k int) *Array {
+	a.requireReal()
+	x := a.settled().MoveAxis(axis, -1)
+	result := x.re.Cast(x.re.DType().Register()).Sort(flags, k)
+	if flags&kernel.Positions != 0 {
+		return integers(Int64, result, between(0, max(x.Dim(-1)-1, 0))).MoveAxis(-1, axis)
 	}
-	digit := a.kernelFor(own.DigitUint32, own.DigitInt64, own.DigitUint64, own.DigitFloat64)
-	for shift := 0; shift < byteBits*a.dtype.wideSize(); shift += own.DigitBits {
-		digits = append(digits, a.call(digit, a, shift))
-	}
-	return digits
+	return integers(x.dtype, result.Cast(x.re.DType()), x.bounds).MoveAxis(-1, axis)
 }
 
 // A Side says where SearchSorted puts a value among elements that equal it.
@@ -70,29 +57,22 @@ func (a *Array) SearchSorted(values *Array, side Side) *Array {
 		if side != SideLeft && side != SideRight {
 			abort.Errorf(`the side is "left" or "right", not %q`, side)
 		}
-		positions := Full(0).BroadcastTo(values.shape()...).from(fromDefault)
 		a.requireReal()
 		values.requireReal()
-		// This is a binary search: each value's answer lies within remaining elements after its current position.
-		for remaining := a.Size(); remaining > 0; remaining /= 2 {
-			step := remaining - remaining/2
-			probes := a.At(positions.Add(step - 1))
-			var isBeyond *Array
-			if side == SideLeft {
-				isBeyond = sortsBefore(probes, values)
-			} else {
-				isBeyond = sortsBefore(values, probes).Not()
-			}
-			positions = positions.Add(isBeyond.Mul(step))
+		if a.Size() == 0 {
+			return Full(0, values.shape()...).settled()
 		}
-		return positions
+		c := kernel.Command{Op: kernel.ArraySearch, N: uint32(values.Size()), L: uint32(a.Size())}
+		if side == SideRight {
+			c.Flags = kernel.AfterEqual
+		}
+		t := resultType(a, values)
+		if t == Float32 && (a.isRoundedByFloat32() || values.isRoundedByFloat32()) {
+			t = Float64
+		}
+		register := t.storageFor(a.bounds.union(values.bounds)).Register()
+		search := lazy.Call{Command: c, Shape: values.shape()}
+		positions := search.On(kernel.I32, a.re.Cast(register), values.re.Cast(register))
+		return integers(Int64, positions, between(0, a.Size()))
 	})
-}
-
-// sortsBefore returns a < b for each element in the order of Sort, which has NaN last.
-func sortsBefore(a, b *Array) *Array {
-	if b.dtype.isWhole() {
-		return a.Less(b)
-	}
-	return a.Less(b).Or(b.IsNaN().Greater(a.IsNaN()))
 }

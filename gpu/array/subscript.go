@@ -62,8 +62,8 @@ func parseIndex(subscripts []subscript, index []Index) []subscript {
 				subscripts = append(subscripts, parsed)
 			}
 		default:
-			position, whole, _ := realNumber(item)
-			if !whole {
+			position, isNumber := realNumber(item)
+			if !isNumber || !toArray(item).dtype.isInteger() {
 				abort.Errorf("an index is an integer, a string or an *array.Array, not %T", item)
 			}
 			subscripts = append(subscripts, int(min(position, End)))

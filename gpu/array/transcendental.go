@@ -2,16 +2,16 @@ package array
 
 import (
 	"math"
+	"strconv"
 
-	"idlemesh/gpu/array/internal/own"
+	"idlemesh/gpu/kernel"
 )
 
-// The device has no built-in kernel for the functions in this file. For float32 they are composed of built-in
-// functions, so they need no own kernel.
+// The device has no kernel for the functions in this file, so they are composed of those that it has.
 
 // Expm1 returns exp(a) - 1, which is accurate near zero too.
 func (a *Array) Expm1() *Array {
-	return a.function(own.Expm1, func(x *Array) *Array {
+	return a.function(func(x *Array) *Array {
 		t := x.Mul(0.5).Tanh()
 		return Where(x.Abs().Less(1), t.Mul(2).Div(Full(1).Sub(t)), x.Exp().Sub(1))
 	})
@@ -19,7 +19,7 @@ func (a *Array) Expm1() *Array {
 
 // Log1p returns log(1 + a), which is accurate near zero too.
 func (a *Array) Log1p() *Array {
-	return a.function(own.Log1p, func(x *Array) *Array {
+	return a.function(func(x *Array) *Array {
 		sum := x.Add(1)
 		corrected := sum.Log().Mul(x.Div(sum.Sub(1))) // The factor undoes the rounding of the sum.
 		return Where(sum.Equal(1).Or(sum.Equal(math.Inf(1))), x, corrected)
@@ -28,82 +28,102 @@ func (a *Array) Log1p() *Array {
 
 // Log2 returns the logarithms to base 2. The result is exact for a power of 2.
 func (a *Array) Log2() *Array {
-	const largestExponent = 126
-	return a.function(own.Log2, func(x *Array) *Array { return x.logarithm(2, largestExponent) })
+	return a.logarithm(math.Ln2, -1074, 1023, func(n int) float64 { return math.Ldexp(1, n) })
 }
 
 // Log10 returns the logarithms to base 10. The result is exact for a power of 10.
 func (a *Array) Log10() *Array {
-	const largestExponent = 37
-	return a.function(own.Log10, func(x *Array) *Array { return x.logarithm(10, largestExponent) })
+	return a.logarithm(math.Ln10, -323, 308, func(n int) float64 {
+		power, _ := strconv.ParseFloat("1e"+strconv.Itoa(n), 64) // math.Pow10 is not always the nearest number.
+		return power
+	})
 }
 
-// logarithm returns the logarithms of the float32 array a to a base. It first divides by the nearest power of the base,
-// so that an exact power leaves 1 and gets an exact result.
-func (a *Array) logarithm(base float64, largestExponent int) *Array {
-	powers := make([]float64, 2*largestExponent+1)
-	for i := range powers {
-		powers[i] = math.Pow(base, float64(i-largestExponent))
-	}
-	scale := 1 / math.Log(base)
-	exponents := a.Log().Mul(scale).Round().AsType(Int32).Clip(-largestExponent, largestExponent)
-	nearest := FromSlice(powers).At(exponents.Add(largestExponent))
-	return a.Div(nearest).Log().Mul(scale).Add(exponents)
+// logarithm returns the logarithms to a base, given its natural logarithm and its powers from least to most. An element
+// that is such a power gets exactly its exponent.
+func (a *Array) logarithm(ofBase float64, least, most int, power func(int) float64) *Array {
+	return a.function(func(x *Array) *Array {
+		powers := make([]float64, most-least+1)
+		for i := range powers {
+			powers[i] = power(least + i)
+		}
+		result := x.Log().Mul(1 / ofBase)
+		exponents := result.Round().as(Int32).Clip(least, most)
+		isPower := FromSlice(powers).as(x.dtype).At(exponents.Sub(least)).Equal(x).And(result.IsFinite())
+		return Where(isPower, exponents.as(x.dtype), result)
+	})
 }
 
 // Cbrt returns the cube roots.
 func (a *Array) Cbrt() *Array {
-	return a.function(own.Cbrt, func(x *Array) *Array {
+	return a.function(func(x *Array) *Array {
 		guess := x.Abs().Log().Div(3).Exp().Mul(x.Sign())
 		root := guess.Add(x.Div(guess.Square()).Sub(guess).Div(3)) // This step of Newton's fails for 0 and infinity.
 		return Where(root.IsNaN(), x, root)
 	})
 }
 
+// ofTwo applies a function of real floats to a and x, after converting both to one type.
+func (a *Array) ofTwo(x Operand, f func(a, b *Array) *Array) *Array {
+	return a.then(func() *Array {
+		b := toArray(x)
+		t := resultType(a, b).inexact()
+		a, b := a.as(t), b.as(t)
+		a.requireReal()
+		return f(a, b)
+	})
+}
+
 // Hypot returns sqrt(a² + x²), without overflow or underflow on the way.
 func (a *Array) Hypot(x Operand) *Array {
-	return a.binary(x, Float32, func(a, b *Array) *Array {
-		if a.wide != nil {
-			return a.call(own.Hypot, a, b)
-		}
+	return a.ofTwo(x, func(a, b *Array) *Array {
 		return Where(a.IsInf().Or(b.IsInf()), math.Inf(1), Complex(a, b).Abs())
+	})
+}
+
+// polynomial evaluates a polynomial of degree 1 or more at a. The highest coefficient comes first.
+func (a *Array) polynomial(coefficients ...float64) *Array {
+	sum := a.Mul(coefficients[0]).Add(coefficients[1])
+	for _, c := range coefficients[2:] {
+		sum = sum.Mul(a).Add(c)
+	}
+	return sum
+}
+
+// Erf returns the error function. In float32, its absolute error is below 1e-6.
+func (a *Array) Erf() *Array {
+	const end, centre = 6, 0.46 // From the end on, the result rounds to 1.
+	return a.function(func(x *Array) *Array {
+		if x.dtype == Float32 {
+			return x.apply(kernel.Erf)
+		}
+		// These are Chebyshev fits of erf(x)/x up to 1, and of erfc(x)·exp(x²) from there on.
+		near := x.Square().polynomial(-7.795898827002142e-10, 1.3720064546777686e-08, -1.6208483801871705e-07,
+			1.6447424703317362e-06, -1.492473690741966e-05, 0.00012055294904839707, -0.0008548325975389692,
+			0.0052239776071164225, -0.02686617064323777, 0.11283791670945006, -0.37612638903183543, 1.1283791670955126)
+		size := x.Abs().Minimum(end)
+		far := Full(2).Div(size.Add(2)).Sub(centre).polynomial(0.06417709956997757, -0.050849788820614694,
+			-0.0405229094276772, 0.08092366200702895, -0.002356731919108805, -0.09480399791692594, 0.0446517085720356,
+			0.11681860375591883, -0.08841949900143906, -0.2067527396674644, 0.10293044009808222, 0.6187703080868256,
+			0.8915276690676616, 0.7800557309886689, 0.222727159513046)
+		return Where(size.Less(1), near.Mul(x), Full(1).Sub(far.Mul(size.Square().Neg().Exp())).Mul(x.Sign()))
 	})
 }
 
 // Tan returns the tangents, as the quotient of Sin and Cos.
 func (a *Array) Tan() *Array {
-	return a.function(own.Tan, func(x *Array) *Array { return x.Sin().Div(x.Cos()) })
+	return a.function(func(x *Array) *Array { return x.Sin().Div(x.Cos()) })
 }
 
 // ArcTan2 returns the angle of the point (x, a), from -π to π.
 func (a *Array) ArcTan2(x Operand) *Array {
-	return a.binary(x, Float32, func(y, x *Array) *Array {
-		if y.wide != nil {
-			return y.call(own.ArcTan2, y, x)
-		}
-		y.requireReal()
-		height, width := y.Abs(), x.Abs()
-		// The ratio of two zeros counts as 0, and that of two infinities as 1.
-		ratio := Where(height.Equal(width), height.Sign(), height.Minimum(width).Div(height.Maximum(width)))
-		angle := ratio.firstOctant()
-		angle = Where(height.Greater(width), Full(math.Pi/2).Sub(angle), angle)
-		angle = Where(x.hasSignBit(), Full(math.Pi).Sub(angle), angle)
-		return Where(y.hasSignBit(), angle.Neg(), angle)
+	return a.ofTwo(x, func(y, x *Array) *Array {
+		return combine(kernel.Angle, y.as(Float64), x.as(Float64)).as(y.dtype)
 	})
 }
 
-// firstOctant returns the inverse tangent of the float32 a from 0 to 1, with the polynomial of Cephes's atanf.
-func (a *Array) firstOctant() *Array {
-	const tanOfEighthPi = math.Sqrt2 - 1
-	isUpper := a.Greater(tanOfEighthPi)
-	t := Where(isUpper, a.Sub(1).Div(a.Add(1)), a)
-	z := t.Square()
-	series := z.Mul(8.05374449538e-2).Sub(1.38776856032e-1).Mul(z).Add(1.99777106478e-1).Mul(z).Sub(3.33329491539e-1)
-	return series.Mul(z).Mul(t).Add(t).Add(isUpper.Mul(math.Pi / 4))
-}
-
 // ArcTan returns the inverse tangents.
-func (a *Array) ArcTan() *Array { return a.ArcTan2(1) }
+func (a *Array) ArcTan() *Array { return a.realFloats().ArcTan2(1) }
 
 // ArcSin returns the inverse sines.
 func (a *Array) ArcSin() *Array {
@@ -119,14 +139,6 @@ func (a *Array) ArcCos() *Array {
 
 // otherLeg returns sqrt(1 - a²) without cancellation.
 func (a *Array) otherLeg() *Array { return a.Neg().Add(1).Mul(a.Add(1)).Sqrt() }
-
-// realFloats returns the elements of a real array as Float32, or as Float64 if it is wide.
-func (a *Array) realFloats() *Array {
-	return a.then(func() *Array {
-		a.requireReal()
-		return a.atLeast(Float32)
-	})
-}
 
 // Sinh returns the hyperbolic sines.
 func (a *Array) Sinh() *Array {

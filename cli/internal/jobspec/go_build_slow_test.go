@@ -77,10 +77,9 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 	}{
 		"arrays": {source: double + `func main() {
 			x, _ := array.Load("x")
-			y := x.Mod(0.5).Add(x).Pow(x).ArcSin().Log2().CumSum(0).Sort(0).MatMul(x).Histogram(x).Bincount(1).BitNot()
+			y := x.Mod(0.5).Add(x).Pow(x).ArcSin().Log2().CumSum(0).Sort(0).MatMul(x).Histogram(x).Bincount(1).BitXor(1)
 			println(array.Where(y, x.With(y, y), 1).AsType(array.Int32).String())
 		}`},
-		"bits":      {source: double + "func main() { array.Arange(3).BitXor(1) }", kernel: "own.BitwiseInt32"},
 		"directory": {source: double + "func main() { array.Map(double, 1) }", kernel: "double"},
 		"file":      {source: double + "func main() { array.Map(double, 1) }", file: "main.go", kernel: "double"},
 		"refused": {
@@ -105,7 +104,7 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 			if imports != (tc.kernel != "") || carries(tc.kernel) != imports {
 				t.Errorf("the module has %d kernels, and imports map: %t", len(kernels), imports)
 			}
-			if carries("own.Cbrt") || carries("double") != (tc.kernel == "double") {
+			if carries("double") != (tc.kernel == "double") {
 				t.Error("the module carries a kernel that its program does not refer to")
 			}
 		})

@@ -20,8 +20,8 @@ func TestMapGivesTheNativeResults(t *testing.T) {
 	m.Check(err)
 	module := filepath.Join(dir, "module")
 	equal(t, "the report", m.MustExec(m.Command(local, "submit", module)).Stdout, string(want))
-	equal(t, "the report on wide types", m.MustExec(m.Command(local, "submit", module, "--", "wide")).Stdout,
-		maps.WideReport())
+	equal(t, "the report on wide types", m.MustExec(m.Command(local, "submit", module, "--", "types")).Stdout,
+		maps.TypesReport())
 	m.Match(m.MustExec(m.Command(local, "submit", module, "--", "fail")).Stdout,
 		`main.go:13: kernel gather: item 3\b.*index out of range`, `main.go:17: kernel endless: item 5\b`,
 		`no kernel "unmarked"; mark`, `(?m)^3$`)

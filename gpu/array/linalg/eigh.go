@@ -5,19 +5,18 @@ import (
 	"math"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/kernel"
 )
 
 // Eigh uses the block Jacobi method. The rows are divided into groups of half a block. In each round the groups form
-// pairs, one item of a kernel, like a GPU thread, rotates each pair's block towards a diagonal, and two matmuls apply
+// pairs, a kernel rotates each pair's block towards a diagonal, and two matmuls apply
 // those rotations to the whole matrix. In a sweep of rounds, every group meets every other.
 
 const (
 	group = block / 2
 	// maxSweeps limits the sweeps. Convergence is quadratic, and takes several times fewer.
 	maxSweeps = 60
-	// An element is negligible if it is at most this share of the larger diagonal element in its row and column.
-	// Rotating it away would only add rounding errors, without end if eigenvalues repeat.
-	negligible = 0x1p-24
 )
 
 // Eigh returns the eigenvalues of a symmetric matrix in ascending order, and its orthonormal eigenvectors as columns.
@@ -29,7 +28,7 @@ func Eigh(a *array.Array) (values, vectors *array.Array, err error) {
 	}
 	n := a.Dim(0)
 	if n == 0 {
-		return array.Zeros(0), a, nil
+		return a.Reshape(0), a, nil
 	}
 	a = symmetric(a)
 	if err := requireFinite(a); err != nil {
@@ -58,6 +57,12 @@ func diagonalise(a *array.Array) (*array.Array, error) {
 	n := a.Dim(0)
 	pairs, next, eye := array.Arange(n/block), nextRound(n), array.Eye(n)
 	rows := eye
+	// An element is negligible if it is at most this share of the larger diagonal element in its row and column.
+	// Rotating it away would only add rounding errors, without end if eigenvalues repeat.
+	negligible := epsilon(a)
+	sweep := lazy.Call{Command: kernel.Command{Op: kernel.ArrayJacobi, M: uint32(n / block)}}
+	sweep.Command.Params[kernel.JacobiTolerance] = math.Float32bits(float32(negligible))
+	sweep.Shape = []int{n / block, block, block}
 	tolerance := 4 * negligible * negligible * float64(n) // bounds the sum of squares if all elements are negligible
 	for range maxSweeps {
 		squares := a.Square()
@@ -67,7 +72,7 @@ func diagonalise(a *array.Array) (*array.Array, error) {
 		}
 		for range n/group - 1 {
 			blocks := a.Reshape(-1, block, n/block, block).At(pairs, ":", pairs)
-			rotations := array.Map(jacobiSweep, array.Iota(n/block), blocks)
+			rotations, _ := blocks.Factor(sweep)
 			rotate := func(x *array.Array) *array.Array {
 				return rotations.MatMul(x.Reshape(-1, block, n)).Reshape(n, n).At(next)
 			}
@@ -93,53 +98,4 @@ func nextRound(n int) *array.Array {
 		sources[circle[(i+1)%len(circle)]] = g
 	}
 	return array.FromSlice(sources, groups, 1).Mul(group).Add(array.Arange(group)).Reshape(n)
-}
-
-// jacobiSweep returns the rotation u that brings u·a·uᵀ nearer to a diagonal matrix, where a is the block with the
-// item's number.
-//
-//idlemesh:kernel
-func jacobiSweep(item int32, blocks []float32) (u [block][block]float32) {
-	var a [block][block]float32
-	for i := range int32(block) {
-		for j := range i + 1 {
-			a[i][j] = blocks[(item*block+i)*block+j]
-			a[j][i] = a[i][j]
-		}
-		u[i][i] = 1
-	}
-	for p := range int32(block) {
-		for q := p + 1; q < block; q++ {
-			if abs(a[p][q]) > negligible*max(abs(a[p][p]), abs(a[q][q])) {
-				annihilate(&a, &u, p, q)
-			}
-		}
-	}
-	return u
-}
-
-// annihilate rotates the rows and columns p and q of a symmetric matrix so that their common element becomes zero. It
-// rotates the rows of u too.
-func annihilate(a, u *[block][block]float32, p, q int32) {
-	off := float64(a[p][q])
-	theta := (float64(a[q][q]) - float64(a[p][p])) / (2 * off)
-	tangent := math.Copysign(1, theta) / (math.Abs(theta) + math.Sqrt(float64(theta*theta)+1))
-	cosine := 1 / math.Sqrt(float64(tangent*tangent)+1)
-	c, s, shift := float32(cosine), float32(tangent*cosine), float32(tangent*off)
-	first, second := a[p][p]-shift, a[q][q]+shift
-	for k := range int32(block) {
-		a[p][k], a[q][k] = rotated(a[p][k], a[q][k], c, s)
-		u[p][k], u[q][k] = rotated(u[p][k], u[q][k], c, s)
-	}
-	a[p][p], a[q][q] = first, second
-	a[p][q], a[q][p] = 0, 0
-	for k := range int32(block) {
-		a[k][p], a[k][q] = a[p][k], a[q][k]
-	}
-}
-
-func abs(x float32) float32 { return float32(math.Abs(float64(x))) }
-
-func rotated(x, y, cosine, sine float32) (float32, float32) {
-	return float32(cosine*x) - float32(sine*y), float32(sine*x) + float32(cosine*y)
 }

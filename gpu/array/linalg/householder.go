@@ -1,15 +1,16 @@
 package linalg
 
 import (
-	"math"
 	"slices"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/kernel"
 )
 
-// A matrix is factored in panels, each of block columns. One item of a kernel, like a GPU thread, cannot write a whole
-// panel, so the panel is divided into leaves of rows, as in a tall-and-skinny QR. Each leaf is reduced to a triangle in
-// its first rows. Those triangles form a shorter panel, which is factored in the same way.
+// A matrix is factored in panels, each of block columns. A panel is divided into leaves of rows, as in a
+// tall-and-skinny QR, so that all cores have work. Each leaf is reduced to a triangle in its first rows.
+// Those triangles form a shorter panel, which is factored in the same way.
 
 const leafRows = 8 * block
 
@@ -21,82 +22,23 @@ type reflection struct {
 }
 
 // factorPanel factors a matrix with at most a block of columns.
-func factorPanel(panel *array.Array) (*reflection, error) {
-	rows, columns := panel.Dim(0), panel.Dim(1)
-	leaves := (rows + leafRows - 1) / leafRows
-	results, err := array.MapAll(factorLeaf, array.Iota(leaves), panel, int32(rows), int32(columns))
-	if err != nil {
-		return nil, err
+func factorPanel(panel *array.Array) *reflection {
+	columns := panel.Dim(1)
+	leaves := padded(padded(panel, 0, leafRows), 1, block).Reshape(-1, leafRows, block).Transpose(0, 2, 1)
+	n := leaves.Dim(0)
+	c := kernel.Command{Op: kernel.ArrayQR, M: uint32(n), N: block, K: leafRows, C: kernel.Operand{Type: kernel.F64}}
+	factors, taus := leaves.Factor(lazy.Call{Command: c, Shape: []int{n * block * (leafRows + 1)}, InC: n * block})
+	factors, taus = factors.Reshape(n, block, leafRows), taus.Reshape(n, block, 1)
+	isTriangle := isLower(block, leafRows)
+	v := array.Where(isTriangle, array.Eye(block).Pad(1, 0, leafRows-block), factors)
+	// Row j of w is tau times what remains of row j of v after the earlier reflections.
+	w := substituteBlocks(kernel.UnitDiagonal, v.MatMul(v.Transpose(0, 2, 1)).Mul(taus), v.Mul(taus), n, block, leafRows)
+	q := &reflection{v: v, w: w}
+	if n > 1 {
+		triangles := array.Where(isTriangle, factors, 0).Slice(2, 0, block).Transpose(0, 2, 1)
+		q.next = factorPanel(triangles.Reshape(-1, block).Slice(1, 0, columns))
 	}
-	q := &reflection{v: results[0], w: results[1]}
-	if leaves > 1 {
-		q.next, err = factorPanel(results[2].Reshape(-1, block).Slice(1, 0, columns))
-	}
-	return q, err
-}
-
-// factorLeaf returns the Householder vectors of one leaf as the rows of v, their products as in a reflection, and the
-// triangle.
-//
-//idlemesh:kernel
-func factorLeaf(leaf int32, panel []float32, rows, columns int32) (v, w [block][leafRows]float32,
-	r [block][block]float32) {
-	rows = min(rows-leaf*leafRows, leafRows)
-	for i := range rows {
-		for j := range columns {
-			v[j][i] = panel[(leaf*leafRows+i)*columns+j]
-		}
-	}
-	for j := range columns {
-		for i := range j {
-			r[i][j], v[j][i] = v[j][i], 0
-		}
-		var tau float32
-		tau, r[j][j] = householder(&v[j], j, rows)
-		for later := j + 1; later < columns; later++ {
-			addMultiple(&v[later], &v[j], -tau*dot(&v[j], &v[later], j, rows), j, rows)
-		}
-		addMultiple(&w[j], &v[j], tau, j, rows)
-		for earlier := range j {
-			addMultiple(&w[j], &w[earlier], -tau*dot(&v[j], &v[earlier], j, rows), 0, rows)
-		}
-	}
-	return v, w, r
-}
-
-// householder replaces the elements of x from start to end by the vector v for which I - tau·v·vᵀ maps them to beta
-// and zeros.
-func householder(x *[leafRows]float32, start, end int32) (tau, beta float32) {
-	var squares float64 // The square of a float32 may not fit in one.
-	for i := start + 1; i < end; i++ {
-		squares += float64(x[i]) * float64(x[i])
-	}
-	first := float64(x[start])
-	x[start] = 1
-	if squares == 0 {
-		return 0, float32(first)
-	}
-	norm := math.Copysign(math.Sqrt(first*first+squares), first)
-	inverse := 1 / (first + norm)
-	for i := start + 1; i < end; i++ {
-		x[i] = float32(float64(x[i]) * inverse)
-	}
-	return float32(1 + first/norm), float32(-norm)
-}
-
-// dot adds in float64, because the rounding errors of similar terms do not cancel.
-func dot(x, y *[leafRows]float32, start, end int32) float32 {
-	var sum float64
-	for i := start; i < end; i++ {
-		sum += float64(float32(x[i] * y[i]))
-	}
-	return float32(sum)
-}
-
-func addMultiple(y, x *[leafRows]float32, factor float32, start, end int32) {
-	for i := start; i < end; i++ {
-		y[i] += float32(factor * x[i])
-	}
+	return q
 }
 
 // apply multiplies c, which has as many rows as the panel, by the panel's orthogonal factor or its transpose.
@@ -130,10 +72,8 @@ func factor(a *array.Array, n int) (*factorization, error) {
 	strips := []*array.Array{a.Slice(0, 0, 0)}
 	for done := 0; done < n; done += block {
 		width := min(block, n-done)
-		q, err := factorPanel(a.Slice(1, 0, width))
-		if err != nil {
-			return nil, err
-		}
+		columns := a.Slice(1, 0, width)
+		q := factorPanel(columns.Div(scalesOf(columns, 0))) // The squares then neither overflow nor vanish.
 		f.panels = append(f.panels, q)
 		if a = q.apply(a, true); a.Err() != nil {
 			return nil, a.Err()

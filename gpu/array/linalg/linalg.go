@@ -2,12 +2,12 @@
 //
 //	weights, err := linalg.LeastSquares(x, y)
 //
-// Each function takes one real matrix, computes in float32, and waits for the device. It divides the matrix into blocks
-// that own kernels factor, and does most of the arithmetic in matmuls. A module that imports this package therefore
-// needs a provider that runs own kernels. Results have the same bits on every exact device.
+// Each function takes one real matrix, and waits for the device. It computes in the common type of its operands, which
+// is float64 for integers. It divides the matrix into blocks that kernels factor, and does most of the arithmetic in
+// matmuls. Results have the same bits on every exact device.
 //
-// All algorithms are backward stable: a result is that of a matrix which differs from the given one by at most 1e-5 of
-// its norm. Where that could leave no digit of a solution right, the function returns ErrSingular.
+// All algorithms are backward stable: a result is that of a matrix which differs from the given one by a few hundred
+// roundings of its norm. Where that could leave no digit of a solution right, the function returns ErrSingular.
 package linalg
 
 import (
@@ -15,29 +15,47 @@ import (
 	"fmt"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/kernel"
 )
 
-// ErrSingular says that the columns or rows of a matrix depend on each other, as far as float32 can tell.
-var ErrSingular = errors.New("the matrix is singular in float32")
+// ErrSingular says that the columns or rows of a matrix depend on each other, as far as its type can tell.
+var ErrSingular = errors.New("the matrix is singular")
 
 // ErrNotPositiveDefinite says that a matrix has no Cholesky factor.
-var ErrNotPositiveDefinite = errors.New("the matrix is not positive definite in float32")
+var ErrNotPositiveDefinite = errors.New("the matrix is not positive definite")
 
-// block is the side of the matrices that one item of a kernel works on.
-const block = 32
+// block is the number of columns that a kernel factors at a time.
+const block = kernel.MaxPanel
 
-// floats converts an operand to float32.
+// floats converts an operand to the type in which it is factored.
 func floats(a *array.Array) (*array.Array, error) {
 	if err := a.Err(); err != nil {
 		return nil, err
 	}
-	if t := a.DType(); t == array.Complex64 || t == array.Float64 {
-		return nil, fmt.Errorf("the array is %v, and linalg computes in real float32; convert it first", t)
+	switch t := a.DType(); {
+	case t == array.Complex64 || t == array.Complex128:
+		return nil, fmt.Errorf("the array is %v, and linalg takes real numbers; convert it first", t)
+	case t == array.Float32:
+		return a, nil // An untyped array can still take the width of the other operand.
 	}
-	return a.AsType(array.Float32), nil
+	return a.AsType(array.Float64), nil
 }
 
-// matrix checks an operand, and converts it to float32.
+// epsilon returns the largest relative error of one rounding in the type of a.
+func epsilon(a *array.Array) float64 {
+	if a.DType() == array.Float32 {
+		return 0x1p-24
+	}
+	return 0x1p-53
+}
+
+// scalesOf returns the largest magnitude along an axis, or 1 in the place of 0. It keeps the axis with length 1.
+func scalesOf(a *array.Array, axis int) *array.Array {
+	scales := a.Abs().Max(axis).ExpandDims(axis)
+	return array.Where(scales.Greater(0), scales, 1)
+}
+
+// matrix checks an operand, and converts it to floats.
 func matrix(a *array.Array) (*array.Array, error) {
 	a, err := floats(a)
 	if err == nil && len(a.Shape()) != 2 {
@@ -46,7 +64,7 @@ func matrix(a *array.Array) (*array.Array, error) {
 	return a, err
 }
 
-// square converts an operand to float32, and fails unless it is a square matrix.
+// square converts an operand to floats, and fails unless it is a square matrix.
 func square(a *array.Array) (*array.Array, error) {
 	a, err := matrix(a)
 	if err == nil && a.Dim(0) != a.Dim(1) {
@@ -55,9 +73,13 @@ func square(a *array.Array) (*array.Array, error) {
 	return a, err
 }
 
-// withColumns checks that b is a right side for a system with the given number of rows, and calls solve with b as a
-// matrix. If b is a vector, so is the result.
-func withColumns(b *array.Array, rows int, solve func(*array.Array) (*array.Array, error)) (*array.Array, error) {
+// A solver returns the solution of a system for each column of b. Both have one type.
+type solver func(a, b *array.Array) (*array.Array, error)
+
+// withColumns checks that b is a right side for the matrix a, and calls solve with b as a matrix. If b is a vector, so
+// is the result.
+func withColumns(a, b *array.Array, solve solver) (*array.Array, error) {
+	rows := a.Dim(0)
 	b, err := floats(b)
 	if err != nil {
 		return nil, err
@@ -69,7 +91,11 @@ func withColumns(b *array.Array, rows int, solve func(*array.Array) (*array.Arra
 	if len(shape) == 1 {
 		b = b.ExpandDims(1)
 	}
-	x, err := solve(b)
+	t := array.Float32
+	if a.DType() != t || b.DType() != t {
+		t = array.Float64
+	}
+	x, err := solve(a.AsType(t), b.AsType(t))
 	if err != nil {
 		return nil, err
 	}

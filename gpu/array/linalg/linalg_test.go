@@ -12,12 +12,13 @@ import (
 )
 
 // bound is the backward error that the package states.
-const bound = 1e-5
+var bounds = map[array.DType]float64{array.Float32: 1e-5, array.Float64: 1e-13}
 
 // A dense matrix lets the tests check results in float64, without the code under test.
 type dense struct {
 	rows, columns int
 	at            []float64
+	bound         float64 // for the type of the first array that it comes from
 }
 
 func read(t *testing.T, a *array.Array) dense {
@@ -26,11 +27,11 @@ func read(t *testing.T, a *array.Array) dense {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return dense{a.Dim(0), a.Dim(1), elements}
+	return dense{a.Dim(0), a.Dim(1), elements, bounds[a.DType()]}
 }
 
 func (a dense) times(b dense) dense {
-	c := dense{a.rows, b.columns, make([]float64, a.rows*b.columns)}
+	c := dense{a.rows, b.columns, make([]float64, a.rows*b.columns), a.bound}
 	for i := range a.rows {
 		for k := range a.columns {
 			for j := range b.columns {
@@ -42,7 +43,7 @@ func (a dense) times(b dense) dense {
 }
 
 func (a dense) minus(b dense) dense {
-	c := dense{a.rows, a.columns, make([]float64, len(a.at))}
+	c := dense{a.rows, a.columns, make([]float64, len(a.at)), a.bound}
 	for i := range c.at {
 		c.at[i] = a.at[i] - b.at[i]
 	}
@@ -58,8 +59,8 @@ func (a dense) norm() (norm float64) {
 
 func checkSmall(t *testing.T, what string, residual dense, scale float64) {
 	t.Helper()
-	if !(residual.norm() <= bound*scale) {
-		t.Errorf("%s has the norm %g, want at most %g", what, residual.norm(), bound*scale)
+	if !(residual.norm() <= residual.bound*scale) {
+		t.Errorf("%s has the norm %g, want at most %g", what, residual.norm(), residual.bound*scale)
 	}
 }
 
@@ -95,12 +96,23 @@ func shapes() [][2]int {
 	return [][2]int{{0, 0}, {3, 0}, {0, 3}, {1, 1}, {5, 3}, {3, 5}, {33, 33}, {40, 100}, {257, 65}, {290, 280}, {2100, 40}}
 }
 
-func TestQR(t *testing.T) {
+func TestBothWidths(t *testing.T) {
+	for name, test := range map[string]func(*testing.T, array.DType){
+		"QR": testQR, "Solve": testSolve, "LeastSquares": testLeastSquares,
+		"CholeskyAndSubstitution": testCholeskyAndSubstitution, "Eigh": testEigh,
+	} {
+		for dtype := range bounds {
+			t.Run(fmt.Sprint(name, "/", dtype), func(t *testing.T) { test(t, dtype) })
+		}
+	}
+}
+
+func testQR(t *testing.T, dtype array.DType) {
 	for _, shape := range shapes() {
-		normal := array.NewRandom(1).Normal(shape[:]...)
+		normal := array.NewRandom(1).As(dtype).Normal(shape[:]...)
 		for kind, a := range map[string]*array.Array{
-			"normal": normal, "huge": normal.Mul(1e30), "tiny": normal.Mul(1e-30), "rank one": array.Ones(shape[:]...),
-			"sparse": normal.Greater(2),
+			"normal": normal, "huge": normal.Mul(1e30), "tiny": normal.Mul(1e-30),
+			"rank one": array.Ones(shape[:]...).AsType(dtype), "sparse": normal.Greater(2),
 		} {
 			t.Run(fmt.Sprint(shape, kind), func(t *testing.T) {
 				q, r, err := linalg.QR(a)
@@ -113,9 +125,9 @@ func TestQR(t *testing.T) {
 	}
 }
 
-func TestSolve(t *testing.T) {
+func testSolve(t *testing.T, dtype array.DType) {
 	for _, n := range sides() {
-		rng := array.NewRandom(n)
+		rng := array.NewRandom(n).As(dtype)
 		a, b := rng.Normal(n, n), rng.Normal(n, 3)
 		units := rng.Normal(n, 1).Mul(8).Exp()
 		x, err := linalg.Solve(a.Mul(units), b.Mul(units))
@@ -125,9 +137,9 @@ func TestSolve(t *testing.T) {
 	}
 }
 
-func TestLeastSquares(t *testing.T) {
+func testLeastSquares(t *testing.T, dtype array.DType) {
 	for _, shape := range shapes() {
-		rng := array.NewRandom(2)
+		rng := array.NewRandom(2).As(dtype)
 		a, b := rng.Normal(shape[:]...), rng.Normal(shape[0], 2)
 		x, err := linalg.LeastSquares(a, b)
 		check(t, err)
@@ -137,9 +149,9 @@ func TestLeastSquares(t *testing.T) {
 	}
 }
 
-func TestCholeskyAndSubstitution(t *testing.T) {
+func testCholeskyAndSubstitution(t *testing.T, dtype array.DType) {
 	for _, n := range sides() {
-		rng := array.NewRandom(n)
+		rng := array.NewRandom(n).As(dtype)
 		x, b := rng.Normal(2*n, n), rng.Normal(n, 2)
 		a := x.T().MatMul(x)
 		isAbove := array.Arange(n).ExpandDims(1).Less(array.Arange(n))
@@ -157,9 +169,9 @@ func TestCholeskyAndSubstitution(t *testing.T) {
 	}
 }
 
-func TestEigh(t *testing.T) {
+func testEigh(t *testing.T, dtype array.DType) {
 	for _, n := range sides() {
-		x := array.NewRandom(n).Normal(n, n)
+		x := array.NewRandom(n).As(dtype).Normal(n, n)
 		q, _, err := linalg.QR(x.Slice(1, 0, n/2))
 		check(t, err)
 		graded := x.Mul(array.Linspace(0, -20, n).Exp())

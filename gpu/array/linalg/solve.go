@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/kernel"
 )
 
 // QR returns q with orthonormal columns and the upper triangular r with q·r = a, in the shapes of NumPy's "reduced"
@@ -17,12 +18,13 @@ func QR(a *array.Array) (q, r *array.Array, err error) {
 		return nil, nil, err
 	}
 	n := min(a.Dim(0), a.Dim(1))
-	f, err := factor(a, n)
+	f, err := factor(a.AsType(a.DType()), n)
 	if err != nil {
 		return nil, nil, err
 	}
-	signs := array.Where(diagonal(f.r).Less(0), -1, 1)
-	q, r = f.times(array.Eye(n).Mul(signs)), f.r.Mul(signs.ExpandDims(1)).Add(0) // Adding zero leaves no -0.
+	signs := array.Where(diagonal(f.r).Less(0), -1, 1).AsType(a.DType())
+	q = f.times(array.Eye(n).Mul(signs))
+	r = f.r.Mul(signs.ExpandDims(1)).Add(0) // Adding zero leaves no -0.
 	return q, r, array.Eval(q, r)
 }
 
@@ -32,14 +34,7 @@ func Solve(a, b *array.Array) (x *array.Array, err error) {
 	if a, err = square(a); err != nil {
 		return nil, err
 	}
-	return withColumns(b, a.Dim(0), func(b *array.Array) (*array.Array, error) {
-		if a.Size() == 0 {
-			return b, nil
-		}
-		scales := a.Abs().Max(1).ExpandDims(1) // Equations in different units would otherwise hide each other.
-		scales = array.Where(scales.Greater(0), scales, 1)
-		return fit(a.Div(scales), b.Div(scales))
-	})
+	return withColumns(a, b, solveSquare)
 }
 
 // LeastSquares returns the x for which a·x is nearest to the vector b, or to each column of the matrix b. With fewer
@@ -49,7 +44,7 @@ func LeastSquares(a, b *array.Array) (x *array.Array, err error) {
 	if a, err = matrix(a); err != nil {
 		return nil, err
 	}
-	return withColumns(b, a.Dim(0), func(b *array.Array) (*array.Array, error) {
+	return withColumns(a, b, func(a, b *array.Array) (*array.Array, error) {
 		if a.Dim(0) >= a.Dim(1) {
 			return fit(a, b)
 		}
@@ -57,7 +52,7 @@ func LeastSquares(a, b *array.Array) (x *array.Array, err error) {
 		if err != nil {
 			return nil, err
 		}
-		return f.times(solveLower(f.r.T(), b)), nil
+		return f.times(substitute(0, f.r.T(), b)), nil
 	})
 }
 
@@ -72,11 +67,15 @@ func fit(a, b *array.Array) (*array.Array, error) {
 	if err != nil {
 		return nil, err
 	}
-	return solveUpper(f.r.Slice(1, 0, n), f.r.Slice(1, n, array.End)), nil
+	return substitute(kernel.Upper, f.r.Slice(1, 0, n), f.r.Slice(1, n, array.End)), nil
 }
 
-// maxCondition is the condition number at which the rounding of float32 reaches the first digit of a solution.
-const maxCondition = 1 << 20
+// requireRegular fails unless a condition number is so low that rounding leaves the first digit of a solution right.
+func requireRegular(condition *array.Array) error {
+	singular := fmt.Errorf("%w in %v; remove columns that depend on others, or add a multiple of Eye(n)", ErrSingular,
+		condition.DType())
+	return require(condition.Less(1/(16*epsilon(condition))), singular)
+}
 
 // factorFullRank returns the QR decomposition of the first n columns of a, as factor does. It fails if those columns
 // are not finite, or if they are nearly dependent, whatever the scale of each.
@@ -88,8 +87,7 @@ func factorFullRank(a *array.Array, n int) (*factorization, error) {
 	if err != nil || n == 0 {
 		return f, err
 	}
-	singular := fmt.Errorf("%w; remove columns that depend on others, or add a multiple of Eye(n)", ErrSingular)
-	return f, require(condition(f.r.Slice(1, 0, n)).Less(maxCondition), singular)
+	return f, requireRegular(condition(f.r.Slice(1, 0, n)))
 }
 
 // condition estimates the condition number of an upper triangular matrix after scaling its columns to length 1. The
@@ -99,6 +97,6 @@ func condition(r *array.Array) *array.Array {
 	lengths := func(a *array.Array) *array.Array { return a.Square().Sum(0).Sqrt() }
 	r = r.Div(r.Abs().Max(0)) // The squares then neither overflow nor vanish.
 	r = r.Div(lengths(r))
-	x := solveUpper(r, array.NewRandom(seed).Normal(r.Dim(0), vectors))
-	return lengths(solveLower(r.T(), x.Div(lengths(x)))).Max()
+	x := substitute(kernel.Upper, r, array.NewRandom(seed).Normal(r.Dim(0), vectors))
+	return lengths(substitute(0, r.T(), x.Div(lengths(x)))).Max()
 }

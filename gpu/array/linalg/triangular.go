@@ -2,18 +2,18 @@ package linalg
 
 import (
 	"fmt"
-	"math"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/kernel"
 )
 
-// triangle is the side of the blocks in this file. It is larger than block, because these kernels do so little work
-// that launching them would otherwise take most of the time.
-const triangle = 2 * block
+// triangle is the side of the blocks in this file.
+const triangle = kernel.MaxTriangle
 
-// firstHalf returns where to split n rows, which are more than triangle, for recursion. The result is a multiple of
-// triangle, so only the last block is incomplete.
-func firstHalf(n int) int { return (n + triangle) / (2 * triangle) * triangle }
+// firstHalf returns where to split n rows, which are more than one block of some size, for recursion. The result is a
+// multiple of that size, so only the last block is incomplete.
+func firstHalf(n, size int) int { return (n + size) / (2 * size) * size }
 
 // Cholesky returns the lower triangular l with l·lᵀ = a. It reads only the lower triangle of a.
 func Cholesky(a *array.Array) (l *array.Array, err error) {
@@ -21,7 +21,7 @@ func Cholesky(a *array.Array) (l *array.Array, err error) {
 	if a, err = square(a); err != nil {
 		return nil, err
 	}
-	l = cholesky(a)
+	l = cholesky(a.AsType(a.DType()))
 	pivots := diagonal(l) // Every element feeds into a later pivot, so a NaN anywhere shows here.
 	if err := require(pivots.Greater(0).And(pivots.IsFinite()), ErrNotPositiveDefinite); err != nil {
 		return nil, err
@@ -32,86 +32,61 @@ func Cholesky(a *array.Array) (l *array.Array, err error) {
 func cholesky(a *array.Array) *array.Array {
 	n := a.Dim(0)
 	if n <= triangle {
-		return part(array.Map(choleskyBlock, a, int32(n)), 0, n, 0, n)
+		l, _ := a.Factor(lazy.Call{Command: kernel.Command{Op: kernel.ArrayCholesky, N: uint32(n)}, Shape: []int{n, n}})
+		return l
 	}
-	half := firstHalf(n)
+	half := firstHalf(n, triangle)
 	top := cholesky(part(a, 0, half, 0, half))
-	left := substituteRows(top, part(a, half, n, 0, half))
+	left := substitute(0, top, part(a, half, n, 0, half).T()).T()
 	right := cholesky(part(a, half, n, half, n).Sub(left.MatMul(left.T())))
 	return array.Concat(0, top.Pad(1, 0, n-half), array.Concat(1, left, right))
-}
-
-// choleskyBlock returns the Cholesky factor of a matrix with n rows.
-//
-//idlemesh:kernel
-func choleskyBlock(a []float32, n int32) (l [triangle][triangle]float32) {
-	for i := range n {
-		for j := range i + 1 {
-			rest := a[i*n+j]
-			for k := range j {
-				rest -= float32(l[i][k] * l[j][k])
-			}
-			if j < i {
-				l[i][j] = rest / l[j][j]
-			} else {
-				l[i][i] = float32(math.Sqrt(float64(rest)))
-			}
-		}
-	}
-	return l
 }
 
 // SolveLower returns the x with l·x = b, for a vector or a matrix b. It reads only the lower triangle of l.
 func SolveLower(l, b *array.Array) (x *array.Array, err error) {
 	defer named("SolveLower", &err)
-	return solveTriangular(l, b, solveLower)
+	return solveTriangular(0, l, b)
 }
 
 // SolveUpper returns the x with u·x = b, for a vector or a matrix b. It reads only the upper triangle of u.
 func SolveUpper(u, b *array.Array) (x *array.Array, err error) {
 	defer named("SolveUpper", &err)
-	return solveTriangular(u, b, solveUpper)
+	return solveTriangular(kernel.Upper, u, b)
 }
 
-func solveTriangular(a, b *array.Array, solve func(a, b *array.Array) *array.Array) (*array.Array, error) {
+func solveTriangular(flags uint16, a, b *array.Array) (*array.Array, error) {
 	a, err := square(a)
 	if err != nil {
 		return nil, err
 	}
-	return withColumns(b, a.Dim(0), func(b *array.Array) (*array.Array, error) {
-		return solve(a, b), require(diagonal(a).NotEqual(0), fmt.Errorf("%w: its diagonal has a zero", ErrSingular))
+	return withColumns(a, b, func(a, b *array.Array) (*array.Array, error) {
+		isSingular := fmt.Errorf("%w: its diagonal has a zero", ErrSingular)
+		return substitute(flags, a, b), require(diagonal(a).NotEqual(0), isSingular)
 	})
 }
 
-func solveLower(l, b *array.Array) *array.Array { return substituteRows(l, b.T()).T() }
-
-// solveUpper reverses the order of the equations and of the unknowns, which makes the matrix lower triangular.
-func solveUpper(u, b *array.Array) *array.Array {
-	return solveLower(u.Flip(0).Flip(1), b.Flip(0)).Flip(0)
-}
-
-// substituteRows solves l·x = b for each row b of a matrix, and returns the solutions as rows.
-func substituteRows(l, rows *array.Array) *array.Array {
-	n := l.Dim(0)
+// substitute solves a triangular system for each column of b. The flags are those of the kernel array_solve.
+func substitute(flags uint16, a, b *array.Array) *array.Array {
+	n := a.Dim(0)
 	if n <= triangle {
-		return array.Map(substituteBlock, array.Iota(rows.Dim(0)), rows, l, int32(n)).Slice(1, 0, n)
+		return substituteBlocks(flags, a, b, 1, n, b.Dim(1)).Reshape(n, b.Dim(1))
 	}
-	half := firstHalf(n)
-	first := substituteRows(part(l, 0, half, 0, half), rows.Slice(1, 0, half))
-	rest := rows.Slice(1, half, n).Sub(first.MatMul(part(l, half, n, 0, half).T()))
-	return array.Concat(1, first, substituteRows(part(l, half, n, half, n), rest))
+	half := firstHalf(n, triangle)
+	first, second := array.Range(0, half), array.Range(half, n)
+	if flags&kernel.Upper != 0 {
+		first, second = second, first
+	}
+	x := substitute(flags, a.At(first, first), b.At(first))
+	y := substitute(flags, a.At(second, second), b.At(second).Sub(a.At(second, first).MatMul(x)))
+	if flags&kernel.Upper != 0 {
+		return array.Concat(0, y, x)
+	}
+	return array.Concat(0, x, y)
 }
 
-// substituteBlock solves a lower triangular system of n equations for one row of b.
-//
-//idlemesh:kernel
-func substituteBlock(row int32, b, l []float32, n int32) (x [triangle]float32) {
-	for i := range n {
-		rest := b[row*n+i]
-		for k := range i {
-			rest -= float32(l[i*n+k] * x[k])
-		}
-		x[i] = rest / l[i*n+i]
-	}
+// substituteBlocks solves so many systems of at most triangle rows.
+func substituteBlocks(flags uint16, a, b *array.Array, systems, rows, columns int) *array.Array {
+	c := kernel.Command{Op: kernel.ArraySolve, Flags: flags, M: uint32(systems), N: uint32(rows), K: uint32(columns)}
+	x, _ := a.Factor(lazy.Call{Command: c, Shape: []int{systems, rows, columns}}, b)
 	return x
 }

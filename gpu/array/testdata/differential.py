@@ -1,7 +1,7 @@
 """Draws random array programs, and checks the results of package array against NumPy.
 
     differential.py draw DIRECTORY SEED COUNT   writes programs.json and the inputs
-    differential.py check DIRECTORY             reads PROGRAM-STEP.npy or .error, and .notice
+    differential.py check DIRECTORY             reads PROGRAM-STEP.npy or .error
 
 Each step is checked on the operands that the package itself has computed, so rounding errors do not accumulate.
 """
@@ -13,8 +13,8 @@ import sys
 import warnings
 
 import numpy as np
-from reference import OPERATIONS, REFUSALS, SOURCES, TYPES, evaluate, with_default_type
-from rule import COMPARISONS, fits, is_specified, is_wide, judge
+from reference import BORDERS, CONSTRUCTORS, OPERATIONS, REFUSALS, SOURCES, TYPES, evaluate
+from rule import COMPARISONS, is_specified, judge, with_width_of
 
 BOOL, INT, FLOAT, COMPLEX = range(4)
 BINARY = ["Add", "Sub", "Mul", "Div", "FloorDiv", "Mod", "Minimum", "Maximum", *COMPARISONS, "And", "Or", "ArcTan2",
@@ -24,8 +24,9 @@ REDUCTIONS = ["Sum", "Prod", "Min", "Max", "Any", "All", "Mean", "Var", "Std"]
 ALONG = ["ArgMin", "ArgMax", "CumSum", "CumProd", "CumMin", "CumMax", "Sort", "ArgSort", "Squeeze", "Flip", "FFT",
          "IFFT", "RFFT", "ExpandDims"]
 FREQUENT = [*8 * BINARY[:4], *3 * ["At", "With", "AddAt", "Mod", "MatMul", "CumSum", "Std", "Less"]]
-FILE_TYPES = [["?"], ["i4", ">i4", "i8", "i8", "i8", "i8"], ["f4", "f4", ">f4", "f8"], ["c8"]]
-WIDE_FILE_TYPES = [["?"], ["i8", "i8", "i8", "u4", "u8"], ["f8"], ["c8"]]
+FILE_TYPES = [
+    ["?"], ["i1", "u1", "i2", "u2", "i4", ">i4", "u4", "i8", "i8", "i8", "u8"], ["f4", ">f4", "f8", "f8"], ["c8", "c16"],
+]
 UNIX_TIME = 1_700_000_000
 MAX_SIZE = 100_000
 
@@ -41,7 +42,6 @@ class Program:
         self.numbers = np.random.default_rng(seed)
         self.values = []
         self.steps = []
-        self.has_wide_types = self.chance(0.25)
         self.values.append(self.saved(self.array(self.shape())))
         for _ in range(self.random.randint(4, 20)):
             self.extend()
@@ -79,20 +79,18 @@ class Program:
         """Returns an array, and values at the limits of its range."""
         if self.chance(0.15):
             return UNIX_TIME + self.numbers.integers(0, self.random.choice([60, 86400, 10**8]), shape), [UNIX_TIME]
-        large = [40, 53, 63] if self.has_wide_types or self.chance(0.03) else []
-        limit = 2 ** self.random.choice([2, 2, 8, 12, 16, 23, 24, 25, 31, *large])
+        limit = 2 ** self.random.choice([2, 2, 8, 12, 16, 23, 24, 25, 31, 40, 53, 63])
         return self.numbers.integers(-limit, limit, shape), [0, -1, 1, -limit, limit - 1]
 
     def saved(self, x):
         """Adds a step that loads x in some type, and returns its value."""
         path = f"{self.prefix}-input{len(self.steps)}.npy"
-        is_exact = self.has_wide_types and self.chance(0.6)
-        dtype = self.random.choice((WIDE_FILE_TYPES if is_exact else FILE_TYPES)[kind(x)])
-        if dtype[0] == "u" and x.size and x.min() < 0 and x.min() >= -MAX_SIZE:  # This may be an array of positions.
-            dtype = "i8"
-        source = "FromSlice" if dtype == "i8" and self.chance(0.4) else "Load"
+        dtype = self.random.choice(FILE_TYPES[kind(x)])
+        if kind(x) == INT and np.abs(x).max(initial=0) <= MAX_SIZE and (x.astype(dtype) != x).any():
+            dtype = "i8"  # This may be an array of positions.
+        source = "FromSlice" if dtype in ("i8", "f8") and self.chance(0.4) else "Load"
         np.save(path, x.astype(dtype, order=self.random.choice("C" if source == "FromSlice" else "CCF")))
-        self.steps.append(["LoadExact" if is_exact else source, path])
+        self.steps.append([source, path])
         return evaluate("Load", [path])
 
     def operand(self, shape, wanted=None):
@@ -142,7 +140,7 @@ class Program:
         r, shape = self.random, list(a.shape)
         axis = r.randint(-a.ndim, max(a.ndim - 1, 0) + self.chance(0.05))
         n = shape[axis] if axis < a.ndim else 1
-        mode = r.choice(["full", "same", "valid"])
+        mode = r.choice(["full", "same", "valid", r.choice(BORDERS)])
         if name in BINARY:
             return [a, self.array(self.shape()[:2]) if a.size < 100 and self.chance(0.1) else self.operand(shape)]
         if name in BITWISE:
@@ -172,9 +170,9 @@ class Program:
         exponents += [-1, -2, whole]
         others = {
             "ShiftLeft": lambda: [r.choice(shifts)], "ShiftRight": lambda: [r.choice(shifts)],
-            "Widen": lambda: [r.randrange(len(TYPES) if self.has_wide_types else COMPLEX)],
+            "TopK": lambda: [axis, r.choice([0, 1, 3, n])],
             "Pow": lambda: [r.choice(exponents)], "Clip": lambda: r.choice([[-2, 3], [-0.5, 1.5]]),
-            "Where": lambda: [self.operand(shape), self.operand(shape)], "AsType": lambda: [r.randint(BOOL, COMPLEX)],
+            "Where": lambda: [self.operand(shape), self.operand(shape)], "AsType": lambda: [r.randrange(len(TYPES))],
             "Reshape": lambda: r.choice([[-1], shape[::-1], [2, -1], [-1, n], [*shape, 1]]),
             "Transpose": lambda: r.sample(range(a.ndim), a.ndim), "MoveAxis": lambda: [axis, r.choice([0, -1])],
             "BroadcastTo": lambda: [r.choice([1, 3, 20]), *(r.choice([1, 4]) if d == 1 else d for d in shape)],
@@ -205,7 +203,11 @@ class Program:
         name = self.random.choice([*OPERATIONS, *FREQUENT])
         known = [x for x in self.values if x is not None]
         try:
-            args = self.arguments(name, known[-1] if self.chance(0.65) else self.random.choice(known))
+            a = known[-1] if self.chance(0.65) else self.random.choice(known)
+            if name in BINARY and a.ndim and self.chance(0.15):
+                self.meet_constructor(name, a)
+                return
+            args = self.arguments(name, a)
         except REFUSALS:
             return
         if not is_specified(name, args):
@@ -213,8 +215,14 @@ class Program:
         result = evaluate(name, args)
         if result is None or result.size <= MAX_SIZE:
             self.steps.append([name, *map(self.encode, args)])
-            may_fail = result is not None and kind(result) == INT and not fits(result, np.int32)
-            self.values.append(None if may_fail and not self.has_wide_types and self.chance(0.7) else result)
+            self.values.append(result)
+
+    def meet_constructor(self, name, a):
+        n = a.shape[-1]
+        source, *args = self.random.choice([["Arange", n], ["Linspace", 0.1, 7, n], ["Ones", n], ["Full", 0.1, n]])
+        operands = [self.encode(a), [len(self.steps)]]
+        self.steps += [[source, *args], [name, *self.random.sample(operands, 2)]]
+        self.values += [None, None]
 
     def encode(self, x):
         if not isinstance(x, np.ndarray):
@@ -227,29 +235,25 @@ class Program:
 
 def check_program(directory, p, steps):
     """Yields each step's name and verdict, and a description if it breaks the rule."""
-    results, operands = [], []  # An operand has the package's values in the type that NumPy would have given them.
+    results = []
     for i, (name, *encoded) in enumerate(steps):
-        error, notice = directory / f"{p}-{i}.error", directory / f"{p}-{i}.notice"
+        error = directory / f"{p}-{i}.error"
         have = error.read_text() if error.exists() else np.load(error.with_suffix(".npy"))
         results.append(have)
-        operands.append(None)
         used = [x[0] for x in encoded if isinstance(x, list)]
-        if any(operands[j] is None for j in used):
+        if any(isinstance(results[j], str) for j in used):
             yield name, "after a failure", None
             continue
+        operands = {j: results[j] for j in used}
+        if i - 1 in used and (source := steps[i - 1])[0] in CONSTRUCTORS:
+            operands[i - 1] = with_width_of(evaluate(source[0], source[1:]), results[min(used)])
         args = [operands[x[0]] if isinstance(x, list) else x for x in encoded]
-        is_compared = is_specified(name, args)
-        if not isinstance(have, str):
-            want = evaluate(name, args)
-            is_int64 = have.dtype == np.int32 and (want is None or want.dtype != np.int32)
-            operands[i] = have.astype(np.int64) if is_int64 else with_default_type(have)
-        if not is_compared:
+        if not is_specified(name, args):
             yield name, "not specified", None
             continue
-        has_wide_operand = any(is_wide(results[j]) for j in used)
-        verdict, details = judge(name, args, has_wide_operand, have, notice.read_text() if notice.exists() else "")
+        verdict, details = judge(name, args, have)
         if details is not None:
-            shown = [f"{results[x[0]].dtype}{results[x[0]].shape}" if isinstance(x, list) else x for x in encoded]
+            shown = [f"{x.dtype}{x.shape}" if isinstance(x, np.ndarray) else x for x in args]
             details = f"program {p}, step {i}: {name}{shown}: {verdict}: {details}"
         yield name, verdict, details
 

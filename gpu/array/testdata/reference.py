@@ -1,7 +1,4 @@
-"""Says in plain NumPy what each operation of package array must return. It knows nothing of 32-bit types.
-
-The operands are int64, float64 and complex128, unless the program has asked for another integer type.
-"""
+"""Says in plain NumPy what each operation of package array must return."""
 import itertools
 import math
 
@@ -9,7 +6,9 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 # These are the values of array.DType.
-TYPES = [np.bool_, np.int32, np.float32, np.complex64, np.uint32, np.int64, np.uint64, np.float64]
+TYPES = [np.bool_, np.int32, np.float32, np.complex64, np.uint32, np.int64, np.uint64, np.float64, np.int8, np.uint8,
+         np.int16, np.uint16, np.complex128]
+BORDERS = ["edge", "reflect", "symmetric", "wrap"]
 
 
 def reduction(f):
@@ -26,8 +25,16 @@ def along(f):
 
 
 def function(f):
-    """NumPy would compute a function of booleans in float16."""
-    return lambda *operands: f(*(np.multiply(x, 1.0) if np.asarray(x).dtype == bool else x for x in operands))
+    """The package has no float16, so it computes in float32 where NumPy would use that."""
+    def apply(*operands):
+        dtype = np.result_type(f(*operands), np.float32)
+        return f(*(x.astype(dtype) if isinstance(x, np.ndarray) else x for x in operands))
+
+    return apply
+
+
+def erf(x):
+    return np.vectorize(math.erf, otypes=[float])(x).astype(np.sqrt(x).dtype)
 
 
 def subscripts(index):
@@ -45,7 +52,7 @@ def assign(a, value, *index):
 
 def add_at(a, value, *index):
     sums, index = a.copy(), subscripts(index)
-    np.add.at(sums, index, np.broadcast_to(value, a[index].shape).astype(a.dtype))
+    np.add.at(sums, index, np.broadcast_to(np.asarray(value, a.dtype), a[index].shape))
     return sums
 
 
@@ -57,13 +64,14 @@ def on_axis(a, axis, item, default):
 
 def correlate(images, filters, mode, centre):
     sides = filters.shape[2:]
-    padding = [{"full": (n - 1, n - 1), "same": (centre(n), n - 1 - centre(n)), "valid": (0, 0)}[mode] for n in sides]
-    windows = sliding_window_view(np.pad(images, [(0, 0), (0, 0), *padding]), sides, (2, 3))
+    padding = [{"full": (n - 1, n - 1), "valid": (0, 0)}.get(mode, (centre(n), n - 1 - centre(n))) for n in sides]
+    padded = np.pad(images, [(0, 0), (0, 0), *padding], mode if mode in BORDERS else "constant")
+    windows = sliding_window_view(padded, sides, (2, 3))
     return np.einsum("nchwij,fcij->nfhw", windows, filters)
 
 
 def convolve(a, f, mode):
-    if a.ndim == f.ndim == 1 and a.size >= f.size and np.isfinite(f).all():
+    if a.ndim == f.ndim == 1 and a.size >= f.size and np.isfinite(f).all() and mode not in BORDERS:
         return np.convolve(a, f, mode)
     if f.ndim == 1:
         return convolve(a[..., None, :], f[None], mode)[..., 0, :]
@@ -74,7 +82,7 @@ def convolve(a, f, mode):
 
 def power(a, p):
     if np.isscalar(p):
-        return a**p
+        return a**p if a.dtype != bool else np.power(a, p)
     # NumPy's shortcuts for one exponent, which differ at -0 and -Inf, must not depend on the layout of an array.
     return np.power(*(x.copy() for x in np.broadcast_arrays(a, p)))
 
@@ -82,7 +90,13 @@ def power(a, p):
 def one_hot(a, n):
     if a.dtype == bool:
         raise IndexError("a mask names no positions")
-    return np.eye(n)[a]
+    return np.eye(n, dtype=np.float32)[a]
+
+
+def top_k(a, axis, k):
+    if k > a.shape[axis]:
+        raise ValueError("the axis is too short")
+    return np.flip(np.sort(a, axis), axis).take(range(k), axis)
 
 
 def weighted_bincount(a, weights, n):
@@ -95,19 +109,19 @@ def weighted_bincount(a, weights, n):
 
 def weighted_histogram(a, weights, edges):
     """np.histogram subtracts running sums of the weights, so a large weight would spoil the other bins."""
-    np.histogram(a, edges, weights=weights * 1.0)
+    dtype = np.histogram(a, edges, weights=weights)[0].dtype
     is_inside = [(a >= low) & (a < high) for low, high in itertools.pairwise(edges)]
     if is_inside:
         is_inside[-1] |= a == edges[-1]
-    return np.array([weights[mask].sum(dtype=np.result_type(float, weights)) for mask in is_inside])
+    return np.array([weights[mask].cumsum()[-1:].sum() for mask in is_inside]).astype(dtype)
 
 
 FUNCTIONS = {
     "Sqrt": np.sqrt, "Cbrt": np.cbrt, "Exp": np.exp, "Expm1": np.expm1, "Log": np.log, "Log1p": np.log1p,
     "Log2": np.log2, "Log10": np.log10, "Sin": np.sin, "Cos": np.cos, "Tan": np.tan, "ArcSin": np.arcsin,
     "ArcCos": np.arccos, "ArcTan": np.arctan, "Sinh": np.sinh, "Cosh": np.cosh, "Tanh": np.tanh,
-    "ArcSinh": np.arcsinh, "ArcCosh": np.arccosh, "ArcTanh": np.arctanh, "Erf": np.vectorize(math.erf, otypes=[float]),
-    "Sigmoid": lambda x: 1 / (1 + np.exp(-1.0 * x)), "ArcTan2": np.arctan2, "Hypot": np.hypot,
+    "ArcSinh": np.arcsinh, "ArcCosh": np.arccosh, "ArcTanh": np.arctanh, "Erf": erf,
+    "Sigmoid": lambda x: 1 / (1 + np.exp(-x.astype(np.sqrt(x).dtype))), "ArcTan2": np.arctan2, "Hypot": np.hypot,
 }
 
 OPERATIONS = {
@@ -119,10 +133,10 @@ OPERATIONS = {
     "BitAnd": np.bitwise_and, "BitOr": np.bitwise_or, "BitXor": np.bitwise_xor, "BitNot": np.invert,
     "ShiftLeft": np.left_shift, "ShiftRight": np.right_shift,
     "IsNaN": np.isnan, "IsInf": np.isinf, "IsFinite": np.isfinite, "Where": np.where,
-    "Neg": np.negative, "Abs": np.abs, "Sign": np.sign, "Square": lambda a: a * a,
+    "Neg": np.negative, "Abs": np.abs, "Sign": np.sign, "Square": np.square,
     "Floor": np.floor, "Ceil": np.ceil, "Trunc": np.trunc, "Round": lambda a: np.round(a).astype(a.dtype),
     "Real": np.real, "Imag": np.imag, "Conj": lambda a: np.conj(a).astype(a.dtype),
-    "AsType": lambda a, t: a.astype(TYPES[t]), "Widen": lambda a, t: a.astype(TYPES[t]),
+    "AsType": lambda a, t: a.astype(TYPES[t]), "TopK": top_k,
     "Sum": reduction(np.sum), "Prod": reduction(np.prod), "Min": reduction(np.min), "Max": reduction(np.max),
     "Any": reduction(np.any), "All": reduction(np.all), "Mean": reduction(np.mean), "Var": reduction(np.var),
     "Std": reduction(np.std), "ArgMin": along(np.argmin), "ArgMax": along(np.argmax),
@@ -148,23 +162,19 @@ OPERATIONS = {
     "IRFFT": lambda a, axis, n: np.fft.irfft(a, n, axis),
 }
 
-# Each of these makes an array of a file. FromSlice passes its elements through a Go slice.
-SOURCES = ["Load", "LoadExact", "FromSlice"]
+# The first two make an array of a file, and FromSlice passes its elements through a Go slice.
+SOURCES = {
+    "Load": np.load, "FromSlice": np.load, "Arange": np.arange, "Linspace": np.linspace, "Ones": np.ones,
+    "Full": lambda value, n: np.full(n, value),
+}
+CONSTRUCTORS = list(SOURCES)[2:]
 REFUSALS = (ValueError, IndexError, TypeError, OverflowError)
-
-
-def with_default_type(x):
-    """Keeps only those types that a program has asked for, and whose results differ by more than rounding."""
-    x = np.asarray(x)
-    x = x.astype(x.dtype.newbyteorder("="))
-    if x.dtype in (np.bool_, np.int32, np.uint32, np.uint64):
-        return x
-    return x.astype({"f": np.float64, "c": np.complex128}.get(x.dtype.kind, np.int64))
 
 
 def evaluate(name, args):
     """Returns None if NumPy refuses the step."""
     try:
-        return with_default_type(np.load(*args) if name in SOURCES else OPERATIONS[name](*args))
+        x = np.asarray((SOURCES | OPERATIONS)[name](*args))
     except REFUSALS:
         return None
+    return x.astype(x.dtype.newbyteorder("="))

@@ -1,27 +1,55 @@
-"""Judges one step by the rule in docs/array-results.md: it gives NumPy's result within a bound, or says otherwise."""
+"""Judges one step by docs/array-types.md: it gives NumPy's type, and its values within a bound, or both refuse."""
 import numpy as np
-from reference import FUNCTIONS, OPERATIONS, SOURCES, TYPES, evaluate
+from reference import CONSTRUCTORS, FUNCTIONS, OPERATIONS, SOURCES, TYPES, evaluate
 
 COMPARISONS = ["Equal", "NotEqual", "Less", "LessEqual", "Greater", "GreaterEqual"]
 SUMS = ["Sum", "Mean", "CumSum", "MatMul", "Convolve", "Conv2D"]
 # Whether these overflow on the way depends on the order of their terms.
 REORDERED = [*SUMS, "Var", "Std", "AddAt", "WeightedBincount", "WeightedHistogram", "FFT", "IFFT", "RFFT", "IRFFT"]
-# The results of these are positions or counts, which have 32 bits for every operand.
-COUNTS = ["ArgMin", "ArgMax", "ArgSort", "Nonzero", "SearchSorted", "Bincount", "Histogram", "OneHot"]
-# These take their type from an argument, or from only some operands.
-MAY_BE_NARROW = ["AsType", "Widen", "With", "AddAt", "Where", "At", "Take", "TakeAlong", "WeightedBincount",
-                 "WeightedHistogram"]
-# An error with one of these texts names something that the manual says the package lacks.
-DECLARED_GAPS = ["the array is complex", "takes no array of", "no integer type holds", "does not fit in uint",
-                 "does not fit in int64", "cannot add"]
+ARITHMETIC = ["Add", "Sub", "Mul", "Div", "FloorDiv", "Mod", "Pow", "Minimum", "Maximum", "ArcTan2", "Hypot"]
+# These are the arguments that an operation converts to a common type.
+PROMOTED = {
+    **dict.fromkeys([*ARITHMETIC, "MatMul", "Convolve", "Conv2D", "With", "AddAt"], slice(2)),
+    **dict.fromkeys(["Where", "Concat", "Stack"], slice(1, None)),
+}
+# The manual says that complex numbers lack these operations.
+DECLARED_GAP = "the array is complex"
 
 
 def arrays_in(args):
     return [x for x in args if isinstance(x, np.ndarray)]
 
 
-def is_wide(x):
-    return x.dtype in TYPES[4:]
+def with_default_type(x):
+    """This is the first departure from NumPy, for a constructor's result that meets nothing."""
+    return x.astype(np.float32) if x.dtype.kind == "f" else x
+
+
+def with_width_of(x, other):
+    """This is the first departure, for a constructor's result that meets a typed array."""
+    if other.dtype.kind in "fc":
+        return x.astype(other.real.dtype)
+    if x.dtype.kind == "i" and other.dtype.kind in "iu" and fits(x, other.dtype):
+        return x.astype(other.dtype)
+    if x.dtype.kind == "f" and np.result_type(np.float32, other) == np.float64 and other.dtype != np.int32:
+        return x
+    return with_default_type(x)
+
+
+def with_int32_as_float32(name, args):
+    """This is the second departure."""
+    args, promoted = list(args), PROMOTED.get(name, slice(0))
+    types = {x.dtype for x in arrays_in(args[promoted])} - {np.dtype(np.int32)}
+    if types and np.result_type(*types) in (np.float32, np.complex64):
+        is_into_integers = name in ("With", "AddAt") and args[0].dtype == np.int32
+        args[promoted] = [x.astype(np.float32) if getattr(x, "dtype", None) == np.int32 and not is_into_integers else x
+                          for x in args[promoted]]
+    return args
+
+
+def narrows(name, args):
+    """This is the third departure."""
+    return name in ("With", "AddAt") and np.result_type(*args[:2]) != args[0].dtype
 
 
 def fits(x, dtype):
@@ -40,10 +68,10 @@ def is_specified(name, args):
     is_moderate = ((finite > 1e-12) & (finite < 1e12)).all()
     if name in ("Convolve", "Conv2D", "IRFFT") and arrays[0].size == 0:
         return False
-    if name in ("AsType", "Widen") and kinds & set("fc") and np.dtype(TYPES[args[1]]).kind in "iu":
+    if name == "AsType" and kinds & set("fc") and np.dtype(TYPES[args[1]]).kind in "iu":
         return fits(args[0].real, TYPES[args[1]])
-    if name == "With" and args[0].dtype.kind in "iu" and np.asarray(args[1]).dtype.kind == "f":
-        return fits(np.asarray(args[1]), args[0].dtype)
+    if name == "Where" and len(integers := [x for x in args[1:] if type(x) is int]) == 1:  # NumPy may wrap it.
+        return all(x.dtype.kind not in "iu" or fits(np.array(integers), x.dtype) for x in arrays_in(args[1:]))
     if name == "SearchSorted" and args[0].ndim == 1 and not np.array_equal(np.sort(args[0]), args[0], equal_nan=True):
         return False
     if "Bincount" in name and args[0].size and np.abs(args[0].astype(complex)).max() > 1e5:
@@ -78,13 +106,14 @@ def tolerance(name, args, want, dtype):
     """Returns the absolute error that the manual allows. It is zero for an operation that rounds at most once."""
     unit = 8 * float(np.finfo(dtype).eps)
     size, sizes = np.abs(want), magnitudes(args)
+    if name == "CumSum" and np.finfo(dtype).bits == 64:
+        return unit / 16 * np.clip(want.shape[args[1]], 64, 8192) * sum_of_magnitudes(name, args)
     if (total := sum_of_magnitudes(name, args)) is not None:
         return 4 * unit * total
     if name in ("Prod", "CumProd"):
         return unit * size * max(args[0].size, 1)
     if name in ("Var", "Std"):
-        is_exact = args[0].dtype.kind == "i" and dtype == np.float32
-        error_of_mean = 0 if is_exact else 4 * unit * OPERATIONS["Mean"](*sizes)
+        error_of_mean = 4 * unit * OPERATIONS["Mean"](*sizes)
         return 4 * unit * size + error_of_mean ** (2 if name == "Var" else 1)
     if "FFT" in name:
         divisor = want.shape[args[1]] / 2 if name[0] == "I" else 1
@@ -98,8 +127,8 @@ def tolerance(name, args, want, dtype):
         return unit * size * (1 + np.abs(np.log(size + 1e-320)))
     if name == "Erf":
         return unit * 1.05
-    if name == "Mod" and dtype == np.float32:
-        return np.where(sizes[0] > 2.0**44 * np.abs(args[1]), np.abs(args[1]), 0)
+    if name == "Linspace":
+        return unit * size.max(initial=0)
     if name == "FloorDiv":
         return np.where(size > 1 / unit, unit * size, 0)
     is_complex = any(x.dtype.kind == "c" for x in arrays_in(args))
@@ -117,20 +146,6 @@ def is_close(name, args, have, want):
     return is_rounded | np.isfinite(want) & (np.abs(have - want) <= allowed)
 
 
-def rounded_operands(name, args, have):
-    """Returns the operands as float32, if the bound allows an operation to round them first, and otherwise None."""
-    is_float_comparison = name in COMPARISONS and args[0].dtype.kind in "fc" and np.isscalar(args[1])
-    if not is_float_comparison and (have.dtype.kind not in "fc" or name in ("Var", "Std") or "Weighted" in name):
-        return None
-    if name in FUNCTIONS or name in [*COMPARISONS, "Add", "Sub", "Mul", "Div", "FloorDiv", "Mod", "Pow", "AddAt"]:
-        def rounded(x):
-            if np.iscomplexobj(x):
-                return x
-            return x.astype(np.float32).astype(float) if isinstance(x, np.ndarray) else float(np.float32(x))
-        return [*map(rounded, args[:2]), *args[2:]]
-    return None
-
-
 def breaks_order(name, args, have):
     """A running sum of NumPy's never moves against the sign of a term, and likewise a product of positive factors."""
     if name not in ("CumSum", "CumProd") or have.dtype.kind != "f":
@@ -142,67 +157,49 @@ def breaks_order(name, args, have):
     return (rises & (terms[1:] <= 0) | falls & (terms[1:] >= 0)).any()
 
 
-def leaves_int32(name, args, want):
-    """Reports whether the result or a sum on the way to it needs more than 32 bits."""
-    if want.dtype.kind not in "iu":
-        return False
-    if name in SOURCES or not fits(want, np.int32):
-        return not fits(want, np.int32)
-    if name == "With":
-        return not fits(np.asarray(args[1]), np.int32)
-    if name == "ShiftLeft":
-        return not fits(args[0] * 2.0 ** np.clip(args[1], 0, 64), np.int32)
-    total = sum_of_magnitudes(name, args)
-    if name in ("Pow", "Prod", "CumProd"):  # These can wrap to a small number in int64.
-        total = OPERATIONS[name](*magnitudes(args))
-    return total is not None and not fits(total, np.int32)
+def precisely(name, args, dtype):
+    """Evaluates a step with more digits than NumPy, whose own long sums lose more than the bounds allow."""
+    def widened(x):
+        if isinstance(x, np.ndarray) and (x.dtype.kind in "fc" or name in [*PROMOTED, "Mean", "Var", "Std"]):
+            return x.astype(np.result_type(x, np.longdouble))
+        return float(np.finfo(dtype).dtype.type(x)) if type(x) in (int, float) and name in ARITHMETIC else x
+
+    converted = 2 if name == "AddAt" else len(args)
+    return evaluate(name, [*map(widened, args[:converted]), *args[converted:]])
 
 
 def judge_refusal(name, args, error, want):
     if want is None:
         return "refused, as by NumPy", None
-    if "does not fit in int32" in error and leaves_int32(name, args, want):
-        return "refused beyond int32", None
-    if any(text in error for text in DECLARED_GAPS):
+    if "would narrow" in error and narrows(name, args):
+        return "refused to narrow", None
+    if DECLARED_GAP in error:
         return "refused as a declared gap", None
     if "out of range for an axis" in error and want.size == 0:  # NumPy checks no positions if it selects nothing.
         return "refused, as by NumPy", None
     return "refused without a cause", error
 
 
-def judge(name, args, has_wide_operand, have, notice):
+def judge(name, args, have):
     """Returns a verdict, and the details if the step breaks the rule. The result is an array or an error's text."""
+    args = with_int32_as_float32(name, args)
     want = evaluate(name, args)
     if isinstance(have, str):
         return judge_refusal(name, args, have, want)
     if want is None:
-        return ("noticed", None) if "NumPy refuses" in notice else ("accepted what NumPy refuses", "")
-    must_be_wide = has_wide_operand and name not in [*COUNTS, *MAY_BE_NARROW]
-    is_same_kind = have.dtype.kind == want.dtype.kind or name in SOURCES and have.dtype == np.int32
-    if have.shape != want.shape or not is_same_kind or must_be_wide and have.dtype != want.dtype:
+        return "accepted what NumPy refuses", ""
+    if narrows(name, args):
+        return "narrowed", ""
+    if name in CONSTRUCTORS:
+        want = with_default_type(want)
+    if (have.shape, have.dtype) != (want.shape, want.dtype):
         return "wrong type or shape", f"{have.dtype}{have.shape}, want {want.dtype}{want.shape}"
-    if "row of zeros" in notice:
-        return ("noticed", None) if (args[0] < 0).any() else ("false notice", notice)
-    if "wraps" in notice:
-        if not leaves_int32(name, args, want):
-            return "false notice", notice
-        if (have == want.astype(np.int32)).all():
-            return "noticed", None
-    if name in SOURCES and have.dtype.kind == "f":
-        is_lost = np.isinf(have) & np.isfinite(want) | (have == 0) & (want != 0)
-        if is_lost.any():
-            return ("noticed", None) if "range of float32" in notice else ("lost a float on loading", "")
     right = is_close(name, args, have, want)
-    if not right.all() and not has_wide_operand and (rounded := rounded_operands(name, args, have)):
-        right = right | is_close(name, rounded, have, evaluate(name, rounded))
-    if not right.all() and have.dtype == np.float64 and name in REORDERED:  # NumPy's own long sums lose more digits.
-        precise = [x.astype(np.longdouble) if isinstance(x, np.ndarray) and x.dtype == float else x for x in args]
-        right = right | is_close(name, args, have, evaluate(name, precise))
+    if not right.all() and want.dtype.kind in "fc" and (precise := precisely(name, args, want.dtype)) is not None:
+        right = right | is_close(name, args, have, precise)
     if not right.all():
         kind = {"b": "boolean", "i": "integer", "u": "integer"}.get(want.dtype.kind, "float")
         return f"wrong {kind}", f"{have[~right][:4]}, want {want[~right][:4]}"
     if breaks_order(name, args, have):
         return "wrong order", ""
-    if have.dtype.kind in "fc" and (np.isinf(have) & np.isfinite(want)).any():
-        return ("noticed", None) if "is infinite" in notice else ("silently infinite", "")
     return "right", None

@@ -4,12 +4,11 @@ import (
 	"slices"
 
 	"idlemesh/gpu/internal/runner/array"
-	"idlemesh/gpu/internal/runner/machine"
 )
 
-// Concat joins tensors along an axis. The result is row-major.
+// Concat joins tensors of one type along an axis. The result is row-major.
 func Concat(axis int, parts ...*Tensor) *Tensor {
-	g := parts[0].graph
+	g, dtype := parts[0].graph, parts[0].dtype
 	shape := slices.Clone(parts[0].Shape())
 	for _, part := range parts[1:] {
 		shape[axis] += part.Shape()[axis]
@@ -17,59 +16,92 @@ func Concat(axis int, parts ...*Tensor) *Tensor {
 	if isEmpty := func(t *Tensor) bool { return t.Len() == 0 }; slices.ContainsFunc(parts, isEmpty) {
 		parts = slices.DeleteFunc(slices.Clone(parts), isEmpty)
 	}
-	switch {
-	case len(parts) == 1:
+	if len(parts) == 1 {
 		return parts[0]
-	case array.Count(shape[:axis]) == 1:
-		return g.joined(shape, parts)
 	}
-	return g.compute(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		out, start := m.Empty(array.Float32, shape...), 0
-		for _, part := range in {
-			mark := m.Mark()
-			m.Store(out.Slice(axis, start, part.Dim(axis), 1), part)
-			m.Collect(mark)
-			start += part.Dim(axis)
-		}
-		return out
-	}, parts...)
+	t := g.newTensor(joined, dtype, shape)
+	t.axis = axis
+	return g.add(t, t.len, parts)
 }
 
-// Stack joins tensors of one shape along a new first axis. The result is row-major.
+// Stack joins tensors of one type and shape along a new first axis. The result is row-major.
 func Stack(parts ...*Tensor) *Tensor {
 	shape := make([]int, 1+len(parts[0].shape))
 	shape[0] = len(parts)
 	copy(shape[1:], parts[0].shape)
-	return parts[0].graph.joined(shape, parts)
-}
-
-func (g *Graph) joined(shape []int, parts []*Tensor) *Tensor {
-	t := g.newTensor(joined, shape)
+	g := parts[0].graph
+	t := g.newTensor(joined, parts[0].dtype, shape)
 	return g.add(t, t.len, parts)
 }
 
-// join computes a concatenation, whose inputs lie one after the other in the result's memory. An input that has not
-// been computed yet is written straight into its part of the result, which saves a copy.
+// join computes a concatenation. An input that has not been computed yet is written straight into its part of the
+// result, which saves a copy.
 func (g *Graph) join(n *node) {
-	m := g.machine
-	out := m.Empty(array.Float32, n.shape...)
+	out := g.empty(n.dtype, n.shape)
 	g.setValue(n, out)
-	start := 0
+	start, isInBlocks := 0, array.Count(n.shape[:n.axis]) == 1
 	for _, part := range n.inputs {
-		mark := m.Mark()
-		dst := m.Address(out)
-		dst.Offset += wordBytes * uint64(start)
-		switch {
-		case part.value == nil && part.hasDenseOperands():
-			c, cost := g.denseCommand(part)
-			c.Dst = dst
-			m.Queue(&c, cost)
-		case part.isDense:
-			m.CopyDense(dst, g.take(part), part.len)
-		default:
-			m.Store(out.Window(start, part.shape), g.take(part))
+		mark := g.machine.Mark()
+		if isInBlocks {
+			g.computeInto(out.window(start, part.shape), part)
+			start += part.len
+		} else {
+			g.computeInto(out.slice(n.axis, Stride{start, part.shape[n.axis], 1}), part)
+			start += part.shape[n.axis]
 		}
-		m.Collect(mark)
-		start += part.len
+		g.machine.Collect(mark)
 	}
+}
+
+// Replace returns t with part in the place of t.Slice(0, strides...). The part has the same type, and the shape of that
+// slice with or without its axes of length 1. Replace works in place unless t has another use.
+func (t *Tensor) Replace(strides []Stride, part *Tensor) *Tensor {
+	if part.Len() == 0 {
+		return t
+	}
+	shape, result := part.shape, t.graph.newTensor(replaced, t.dtype, t.shape)
+	result.compute = func(_ *Graph, in []*value) *value { return in[0].slice(0, strides...).reshaped(shape) }
+	return t.graph.add(result, part.len, []*Tensor{t, part})
+}
+
+// replace computes a node of Replace. A part that has not been computed yet is written straight to its place, unless it
+// reads what that would overwrite.
+func (g *Graph) replace(n *node) {
+	whole, part := g.take(n.inputs[0]), n.inputs[1]
+	g.machine.Retain(whole.memory) // No leaf of the part may take this memory for its result.
+	placeIn := func(whole *value) *value { return n.compute(g, []*value{whole}) }
+	var e *expression
+	var computed *value
+	if part.value == nil {
+		e = g.prepare(part, placeIn(whole))
+	} else {
+		computed = g.take(part)
+	}
+	g.machine.Release(whole.memory)
+	if !g.canOverwrite(whole) {
+		whole = g.copiedInLayout(whole)
+		if e != nil { // The copy has used the graph's expression.
+			e.compile(part)
+		}
+	}
+	g.setValue(n, whole)
+	place := placeIn(whole)
+	switch {
+	case e != nil && e.canWriteTo(place):
+		g.issue(e, place)
+		return
+	case e != nil:
+		order := layoutOf(place)
+		computed = g.empty(n.dtype, order.permute(part.shape)).transpose(order.inverse())
+		g.issue(e, computed)
+	case computed.sharesMemory(whole):
+		computed = g.copiedInLayout(computed)
+	}
+	g.store(place, computed)
+}
+
+// copiedInLayout returns a copy without gaps, which has the layout of v.
+func (g *Graph) copiedInLayout(v *value) *value {
+	order := layoutOf(v)
+	return g.copied(v.transpose(order)).transpose(order.inverse())
 }

@@ -1,53 +1,77 @@
 package lazy
 
 import (
-	"encoding/binary"
 	"math"
 	"slices"
+	"sync/atomic"
 
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/kernel"
 )
 
-// An operation is a piece of a program of the expression kernel. It replaces its inputs on the stack by its result.
+// An operation is a piece of a program of array_map. It replaces its inputs on the stack by its result.
 type operation struct {
-	code  kernel.Expr
-	stack int // the most values that it holds at a time
-	flop  int // for each element
+	code  string
+	stack int    // the most values that it holds at a time
+	flop  int    // for each element
+	bits  uint64 // of a constant, in its register type
 }
 
-// newInstructions returns the operation of each opcode that is a whole instruction.
-func newInstructions() []operation {
-	all := make([]operation, 1<<7)
-	for opcode := range all {
-		op := operation{code: kernel.Expr(rune(opcode)), stack: 2, flop: 1}
-		switch {
-		case byte(opcode) == kernel.OpSelect:
-			op.stack = 3
-		case byte(opcode) < kernel.OpBinary:
-			op.stack, op.flop = 1, kernel.ExpFLOP
-		}
-		all[opcode] = op
+// An instructions value caches operations by the type of their result and their opcode, which saves an allocation.
+type instructions [kernel.F64 + 1][1 << 8]atomic.Pointer[operation]
+
+// instruction returns the operation of one opcode whose result has the given type.
+func (g *Graph) instruction(base kernel.Opcode, arg uint32, dtype kernel.DType) *operation {
+	opcode := base + kernel.Opcode(arg)
+	if op := g.instructions[dtype][opcode].Load(); op != nil {
+		return op
 	}
-	return all
-}
-
-// number returns the value of a constant.
-func (op *operation) number() float32 {
-	return math.Float32frombits(binary.LittleEndian.Uint32([]byte(op.code[1:])))
-}
-
-// Full returns a tensor that repeats one number. It takes no memory, because the number goes into its readers'
-// commands.
-func (g *Graph) Full(x float32, shape ...int) *Tensor {
-	if math.Float32bits(x) == 0 {
-		return g.repeat(g.zero, shape)
+	step := kernel.MapStep{Op: base, Arg: uint8(arg), Type: dtype}
+	op := &operation{code: string([]byte{opcode}), stack: step.Operands(), flop: int(step.FLOP())}
+	mayWrap := arg <= kernel.Over || arg == kernel.ShiftLeft
+	if base == kernel.MapBinary && mayWrap && dtype != dtype.Register() {
+		op.code += string([]byte{kernel.MapCast + kernel.Opcode(dtype)})
+		op.flop++
 	}
-	return g.repeat(&operation{code: kernel.Constant(x)}, shape)
+	g.instructions[dtype][opcode].Store(op)
+	return op
 }
 
-func (g *Graph) repeat(op *operation, shape []int) *Tensor {
-	t := g.newTensor(constant, shape)
+// Float returns a tensor that repeats one number of a float type. It takes no memory, because the number goes into its
+// readers' commands.
+func (g *Graph) Float(dtype kernel.DType, x float64, shape ...int) *Tensor {
+	if dtype == kernel.F32 {
+		return g.constant(dtype, uint64(math.Float32bits(float32(x))), shape)
+	}
+	return g.constant(dtype, math.Float64bits(x), shape)
+}
+
+// Integer is like Float for any type. An integer that does not fit wraps.
+func (g *Graph) Integer(dtype kernel.DType, x int64, shape ...int) *Tensor {
+	unused := 64 - 8*dtype.ElementSize()
+	switch dtype {
+	case kernel.F32:
+		return g.Float(dtype, float64(float32(x)), shape...)
+	case kernel.F64:
+		return g.Float(dtype, float64(x), shape...)
+	case kernel.I8, kernel.I16:
+		return g.constant(dtype, uint64(uint32(x<<unused>>unused)), shape)
+	default:
+		return g.constant(dtype, uint64(x)<<unused>>unused, shape)
+	}
+}
+
+// Zeros returns a tensor of zeros, which takes no memory.
+func (g *Graph) Zeros(dtype kernel.DType, shape ...int) *Tensor { return g.constant(dtype, 0, shape) }
+
+func (g *Graph) constant(dtype kernel.DType, bits uint64, shape []int) *Tensor {
+	var code [1 + 8]byte
+	op := &operation{code: string(kernel.AppendConstant(code[:0], dtype.Register(), bits)), stack: 1, bits: bits}
+	return g.repeat(dtype, op, shape)
+}
+
+func (g *Graph) repeat(dtype kernel.DType, op *operation, shape []int) *Tensor {
+	t := g.newTensor(constant, dtype, shape)
 	t.op = op
 	t.node = &node{recipe: t.recipe, term: term{bytes: len(op.code), stack: 1}}
 	return t
@@ -55,14 +79,11 @@ func (g *Graph) repeat(op *operation, shape []int) *Tensor {
 
 func (t *Tensor) isConstant() bool { return t.kind == constant }
 
-func (g *Graph) elementwise(op *operation, inputs ...*Tensor) *Tensor {
-	return g.elementwiseIn(new(Tensor), op, inputs...)
-}
-
 // elementwiseIn fills the zero Tensor t with an elementwise operation on broadcast inputs, and adds it to the graph.
-func (g *Graph) elementwiseIn(t *Tensor, op *operation, inputs ...*Tensor) *Tensor {
+func (g *Graph) elementwiseIn(t *Tensor, dtype kernel.DType, op *operation, inputs ...*Tensor) *Tensor {
 	t.graph = g
 	t.kind = elementwise
+	t.dtype = dtype
 	t.op = op
 	t.shape = inputs[0].shape
 	t.len = inputs[0].len
@@ -79,109 +100,87 @@ func (g *Graph) elementwiseIn(t *Tensor, op *operation, inputs ...*Tensor) *Tens
 	return g.add(t, t.len, inputs)
 }
 
-// Apply returns f(t) for a unary function of the expression kernel.
-func (t *Tensor) Apply(f kernel.Function) *Tensor {
-	if t.isConstant() && f == kernel.Floor && isOrdinary(t.op.number()) {
-		return t.graph.Full(float32(math.Floor(float64(t.op.number()))), t.shape...)
-	}
-	return t.graph.elementwise(&t.graph.instructions[kernel.OpUnary+byte(f)], t)
-}
-
-// Combine returns f(t, u) for a binary function of the expression kernel, with broadcasting.
-func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor { return t.CombineIn(new(Tensor), f, u) }
-
-// CombineIn returns f(t, u) with broadcasting, as Combine does. To save an allocation, it may store the result in room,
-// which is a zero Tensor that the caller provides.
-func (t *Tensor) CombineIn(room *Tensor, f kernel.Function, u *Tensor) *Tensor {
-	if t.isConstant() && u.isConstant() {
-		if x, ok := fold(f, t.op.number(), u.op.number()); ok {
-			return t.graph.Full(x, array.Broadcast(t.shape, u.shape)...)
+// Cast converts the elements as array_map does.
+func (t *Tensor) Cast(dtype kernel.DType) *Tensor {
+	g := t.graph
+	switch {
+	case dtype == t.dtype:
+		return t
+	case t.isConstant():
+		if known := t.cast.Load(); known != nil && known.dtype == dtype {
+			return known
+		}
+		if folded := t.fold(dtype); folded != nil {
+			t.cast.Store(folded)
+			return folded
 		}
 	}
+	return g.elementwiseIn(new(Tensor), dtype, g.instruction(kernel.MapCast, uint32(dtype), dtype), t)
+}
+
+// fold converts a constant in the module, or returns nil if that is left to the device.
+func (t *Tensor) fold(dtype kernel.DType) *Tensor {
+	g := t.graph
+	switch {
+	case t.dtype == kernel.F32 && dtype == kernel.F64:
+		return g.Float(dtype, float64(math.Float32frombits(uint32(t.op.bits))), t.shape...)
+	case t.dtype == kernel.F64 && dtype == kernel.F32:
+		return g.Float(dtype, math.Float64frombits(t.op.bits), t.shape...)
+	case t.dtype.Register() == kernel.I32:
+		return g.Integer(dtype, int64(int32(t.op.bits)), t.shape...)
+	case t.dtype == kernel.I64:
+		return g.Integer(dtype, int64(t.op.bits), t.shape...)
+	}
+	return nil
+}
+
+// Apply returns f(t) for a unary function of array_map.
+func (t *Tensor) Apply(f kernel.Function) *Tensor {
+	return t.graph.elementwiseIn(new(Tensor), t.dtype, t.graph.instruction(kernel.MapUnary, f, t.dtype), t)
+}
+
+// Combine returns f(t, u) for a binary function of array_map and tensors of one type, with broadcasting. A comparison
+// gives U8.
+func (t *Tensor) Combine(f kernel.Function, u *Tensor) *Tensor { return t.CombineIn(new(Tensor), f, u) }
+
+// CombineIn is like Combine. To save an allocation, it may store the result in room, which is a zero Tensor that the
+// caller provides.
+func (t *Tensor) CombineIn(room *Tensor, f kernel.Function, u *Tensor) *Tensor {
+	g, dtype := t.graph, t.dtype
+	if kernel.IsComparison(f) {
+		dtype = kernel.U8
+	}
+	op := g.instruction(kernel.MapBinary, f, dtype)
 	if t == u { // Read t once and duplicate it, so that t can still be fused.
-		return t.graph.elementwiseIn(room, &operation{top.Combine(f, top), 2, 1}, t)
+		twice := &operation{code: string(rune(kernel.MapDup)) + op.code, stack: 2, flop: op.flop}
+		return g.elementwiseIn(room, dtype, twice, t)
 	}
-	return t.graph.elementwiseIn(room, &t.graph.instructions[kernel.OpBinary+byte(f)], t, u)
+	return g.elementwiseIn(room, dtype, op, t, u)
 }
 
-// fold computes a binary function of two constants on the host, with the bits that the kernel would give. It reports
-// false if it cannot.
-func fold(f kernel.Function, x, y float32) (result float32, ok bool) {
-	switch f {
-	case kernel.Plus:
-		result = x + y
-	case kernel.Minus:
-		result = x - y
-	case kernel.Times:
-		result = x * y
-	default:
-		return 0, false
-	}
-	return result, isOrdinary(result)
-}
-
-// isOrdinary reports whether x is not NaN, whose bits depend on the processor.
-func isOrdinary(x float32) bool { return !math.IsNaN(float64(x)) }
-
-// These expressions build the stack code of a unary operation. The input is already on the stack, so top is empty, and
-// again duplicates the top of the stack.
-const (
-	top   kernel.Expr = ""
-	again             = kernel.Expr(rune(kernel.OpDup))
-)
-
-// Remainder returns t - floor(t/divisor)·divisor for a power of two. As one operation it reads t once, so t can still
-// be fused.
-func (t *Tensor) Remainder(divisor float32) *Tensor {
-	if t.isConstant() {
-		return t.Sub(t.Scale(1 / divisor).Apply(kernel.Floor).Scale(divisor))
-	}
-	multiple := again.Mul(kernel.Constant(1 / divisor)).Apply(kernel.Floor).Mul(kernel.Constant(divisor))
-	return t.graph.elementwise(&operation{top.Sub(multiple), 3, 3 + kernel.ExpFLOP}, t)
+// Select returns no where the U8 t is zero, and yes elsewhere.
+func (t *Tensor) Select(yes, no *Tensor) *Tensor {
+	return t.graph.elementwiseIn(new(Tensor), yes.dtype, t.graph.instruction(kernel.MapSelect, 0, yes.dtype), t, yes, no)
 }
 
 // Periodic applies the kernel's sine or cosine to angles of any size.
 func (t *Tensor) Periodic(f kernel.Function) *Tensor {
-	return t.graph.elementwise(t.graph.angleReduction, t).Apply(f)
-}
-
-// newAngleReduction returns the operation that brings angles within the range of the kernel's sine. It leaves those
-// below half its period unchanged.
-func newAngleReduction() *operation {
 	const (
-		limit  = 1 << 20
+		limit  = 1 << 20    // The functions of F32 end here.
 		period = 2006302.75 // This float32 is within 1e-5 of a multiple of 2π.
 	)
-	number := kernel.Constant
-	periods := again.Mul(number(1 / period)).Apply(kernel.Round).Add(number(0)) // Adding zero keeps the sign of -0.
-	code := top.Sub(periods.Mul(number(period))).Combine(kernel.Most, number(-limit)).Combine(kernel.Least, number(limit))
-	return &operation{code, 3, 6 + kernel.ExpFLOP}
+	if t.dtype == kernel.F64 {
+		return t.Apply(f)
+	}
+	// As one operation, the remainder reads t once, so t can still be fused. Adding zero keeps the sign of -0.
+	number := func(code []byte, x float32, f kernel.Function) []byte {
+		return append(kernel.AppendConstant(code, kernel.F32, uint64(math.Float32bits(x))), kernel.MapBinary+byte(f))
+	}
+	code := append(number([]byte{kernel.MapDup}, 1/period, kernel.Times), kernel.MapUnary+byte(kernel.Round))
+	code = append(number(number(code, 0, kernel.Plus), period, kernel.Times), kernel.MapBinary+byte(kernel.Minus))
+	g := t.graph
+	rest := g.elementwiseIn(new(Tensor), t.dtype, &operation{code: string(code), stack: 3, flop: 5}, t)
+	return rest.Combine(kernel.Most, g.Float(t.dtype, -limit)).Combine(kernel.Least, g.Float(t.dtype, limit)).Apply(f)
 }
 
-// With returns f(t, x) for each element of t, where f is a binary function of the expression kernel.
-func (t *Tensor) With(f kernel.Function, x float32) *Tensor { return t.Combine(f, t.graph.Full(x)) }
-
-// Select returns no where t is zero, and yes elsewhere.
-func (t *Tensor) Select(yes, no *Tensor) *Tensor {
-	return t.graph.elementwise(&t.graph.instructions[kernel.OpSelect], t, yes, no)
-}
-
-// Add returns t + u.
-func (t *Tensor) Add(u *Tensor) *Tensor { return t.Combine(kernel.Plus, u) }
-
-// Sub returns t - u.
-func (t *Tensor) Sub(u *Tensor) *Tensor { return t.Combine(kernel.Minus, u) }
-
-// Mul returns t·u.
-func (t *Tensor) Mul(u *Tensor) *Tensor { return t.Combine(kernel.Times, u) }
-
-// Div returns t/u.
-func (t *Tensor) Div(u *Tensor) *Tensor { return t.Combine(kernel.Over, u) }
-
-// Scale returns t·x.
-func (t *Tensor) Scale(x float32) *Tensor { return t.With(kernel.Times, x) }
-
-// Clip limits t to a range, and keeps NaN.
-func (t *Tensor) Clip(low, high float32) *Tensor {
-	return t.With(kernel.Most, low).With(kernel.Least, high)
-}
+func (t *Tensor) add(u *Tensor) *Tensor { return t.Combine(kernel.Plus, u) }

@@ -2,68 +2,77 @@ package lazy
 
 import (
 	"cmp"
+	"math/bits"
 	"slices"
-	"unsafe"
 
-	"idlemesh/gpu/internal/runner/array"
-	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/kernel"
 )
 
 // An elementwise node gets no command of its own if its only reader can include it in the reader's expression. The node
 // then stays without a value, and forms an expression tree with those of its inputs that also have none. The tree's
-// leaves are constants and nodes with values.
+// leaves are constants and nodes with values. Leaves that are alike, as the shifted slices of a stencil are, share one
+// operand of the command.
 
-const (
-	maxOperands = 3 // of the expression kernel
-	wordBytes   = 4
-)
+const maxOperands = 3 // of array_map
 
-// A term holds the resources that the expression tree below a node would need in one command of the expression kernel.
+// A term estimates the resources that the expression tree below a node would need in one command.
 type term struct {
-	operands           [maxOperands]*node // the distinct leaves that have values
-	count              int                // number of those leaves, which may exceed maxOperands
-	bytes, stack, flop int
+	operands [maxOperands]*value // one leaf for each operand
+	count    int                 // number of operands, which may exceed maxOperands
+	// The program has the bytes of its instructions, and those of its strides and offsets.
+	bytes, addressBytes, stack int
 }
 
-func (t *term) addOperand(n *node) {
-	if t.operands[0] == n || t.operands[1] == n || t.operands[2] == n {
-		return
+func numberBytes(n int) int { return (bits.Len(uint(n)|1) + 6) / 7 }
+
+// addOperand counts a leaf, or an operand of another term. It reports whether that needs an operand of its own.
+func (t *term) addOperand(v *value) bool {
+	for _, known := range t.operands[:min(t.count, maxOperands)] {
+		if known == v {
+			return false
+		}
+		if known.isAlike(v) {
+			t.bytes += numberBytes(max(known.offset-v.offset, v.offset-known.offset))
+			return false
+		}
 	}
 	if t.count < maxOperands {
-		t.operands[t.count] = n
+		t.operands[t.count] = v
 	}
 	t.count++
+	return true
 }
 
-// index returns the position of an operand.
-func (t *term) index(n *node) (i int) {
-	for t.operands[i] != n {
-		i++
+// strideBytes estimates what a leaf adds to the strides of a command with so many elements.
+func strideBytes(v *value, count int) (bytes int) {
+	if v.len < count {
+		bytes = 1
 	}
-	return i
+	for _, stride := range v.strides {
+		if stride != 1 {
+			bytes += numberBytes(stride)
+		}
+	}
+	return bytes
 }
 
-// measure sets the term of n, and reports whether one command can compute it.
+// measure sets the term of n, and reports whether one command can probably compute it.
 func (n *node) measure() bool {
 	t := &n.term
-	t.operands = [maxOperands]*node{}
-	t.count = 0
-	t.bytes = len(n.op.code)
-	t.stack = n.op.stack
-	t.flop = n.op.flop
+	*t = term{bytes: len(n.op.code), stack: n.op.stack}
 	for i, input := range n.inputs {
+		leaves := input.term.operands[:input.term.count]
 		if input.value != nil {
 			t.bytes++
-			t.addOperand(input)
-			continue
+			leaves = []*value{input.value}
+		} else {
+			t.bytes += input.term.bytes
+			t.stack = max(t.stack, i+input.term.stack)
 		}
-		below := &input.term
-		t.bytes += below.bytes
-		t.stack = max(t.stack, i+below.stack)
-		t.flop += below.flop
-		for _, operand := range below.operands[:below.count] {
-			t.addOperand(operand)
+		for _, v := range leaves {
+			if t.addOperand(v) {
+				t.addressBytes += strideBytes(v, n.len)
+			}
 		}
 	}
 	return n.fits()
@@ -71,28 +80,32 @@ func (n *node) measure() bool {
 
 func (n *node) fits() bool {
 	t := &n.term
-	return t.count <= maxOperands && t.bytes <= kernel.MaxProgram && t.stack <= kernel.MaxStack &&
-		t.flop*n.len <= kernel.MaxFLOP
+	return t.count <= maxOperands && t.bytes+t.addressBytes <= kernel.MaxProgram && t.stack <= kernel.MaxStack
 }
 
 // canWait reports whether n can stay uncomputed, to be fused into its reader's command.
-func (n *node) canWait() bool {
-	return n.unreachable && n.readers == 1 && n.fitsReader && !n.isStrided()
-}
+func (n *node) canWait() bool { return n.unreachable && n.readers == 1 && n.fitsReader }
 
-// fuse handles an elementwise node that has been measured. While its tree is too large for one command, fuse computes
-// the input that shrinks the tree most. It then computes the node too, unless that can be fused into its reader.
+// fuse handles an elementwise node that has been measured. It shrinks the node's tree until that fits in one command.
+// It then computes the node too, unless that can be fused into its reader.
 func (g *Graph) fuse(n *node) {
-	for !n.fits() {
-		g.materialise(slices.MaxFunc(n.inputs, compareSavings))
+	for !n.fits() && g.shrink(n) {
 		n.measure()
 	}
-	switch {
-	case n.isStrided():
-		g.setValue(n, g.combineStrided(n))
-	case !n.canWait():
+	if !n.canWait() || !n.fits() {
 		g.setValue(n, g.express(n))
 	}
+}
+
+// shrink computes the input that shrinks the tree of n most. It reports false if no input is left to compute.
+func (g *Graph) shrink(n *node) bool {
+	if !slices.ContainsFunc(n.inputs, (*node).isFused) {
+		return false
+	}
+	input, mark := slices.MaxFunc(n.inputs, compareSavings), g.machine.Mark()
+	g.setValue(input, g.express(input))
+	g.machine.Collect(mark)
+	return true
 }
 
 // compareSavings orders inputs by how much their reader's expression would shrink if they were computed first.
@@ -109,126 +122,74 @@ func compareSavings(a, b *node) int {
 // isFused reports whether n is waiting to be computed by its reader's command.
 func (n *node) isFused() bool { return n.kind == elementwise && n.value == nil }
 
-func (g *Graph) materialise(n *node) {
-	mark := g.machine.Mark()
-	g.setValue(n, g.express(n))
-	g.machine.Collect(mark)
-}
-
-// express issues the command for the tree below n. The result overwrites an operand that has no other use.
-func (g *Graph) express(n *node) *machine.Value {
-	if n.term.count > 0 && n.hasDenseOperands() {
-		c, cost := g.denseCommand(n)
-		out := g.denseResult(n)
-		c.Dst = g.machine.Address(out)
-		g.machine.Queue(&c, cost)
-		return out
-	}
-	var buffer [kernel.MaxProgram]byte
-	program := kernel.Expr(g.consume(buffer[:0], n, &n.term))
-	operands := make([]*machine.Value, n.term.count)
-	for i := range operands {
-		operands[i] = n.term.operands[i].value
-	}
-	return inLayout(operands, func(operands []*machine.Value) *machine.Value {
-		for i, v := range operands {
-			operands[i] = v.Compact().Donate()
-		}
-		return g.machine.Express(program, operands...)
-	}).Expand(n.shape)
-}
-
-// hasDenseOperands reports whether the command for n needs no strides, because each operand is a single number or has
-// all the result's elements in row-major order.
-func (n *node) hasDenseOperands() bool {
-	isSpread := n.term.count > 0 && n.len > 1 // Only scalars: compute once, then broadcast.
-	for _, operand := range n.term.operands[:n.term.count] {
-		if !operand.isDense || operand.len != n.len && operand.len != 1 {
-			return false
-		}
-		isSpread = isSpread && operand.len == 1
-	}
-	return !isSpread
-}
-
-// denseCommand returns the command for a tree that has dense operands, without its destination.
-func (g *Graph) denseCommand(n *node) (kernel.Command, kernel.Cost) {
-	const alongL = 3
-	c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, L: uint32(n.len)}
-	t := &n.term
-	program := (*[kernel.MaxProgram]byte)(unsafe.Pointer(&c.Params)) // Every supported platform is little-endian.
-	g.consume(program[:0], n, t)
-	for i, operand := range t.operands[:t.count] {
-		*[...]*kernel.Operand{&c.A, &c.B, &c.C}[i] = g.machine.Address(operand.value)
-		if operand.len < n.len {
-			c.Flags |= kernel.Broadcast(i, alongL)
+// prepare compiles the tree below n, which is uncomputed, and counts its leaves as read. The strides of the result are
+// those of dst, or will be chosen if that is nil.
+func (g *Graph) prepare(n *node, dst *value) *expression {
+	e := &g.expression
+	for {
+		e.compile(n)
+		if e.fitsWith(dst) || !g.shrink(n) {
+			g.finishLeaves(n)
+			return e
 		}
 	}
-	return c, kernel.Cost{FLOP: uint64(t.flop * n.len), Bytes: uint64(wordBytes * (t.count + 1) * n.len)}
 }
 
-// denseResult returns the destination for the denseCommand of n.
-func (g *Graph) denseResult(n *node) *machine.Value {
-	operands := n.term.operands[:n.term.count]
-	for _, operand := range operands {
-		v := operand.value
-		isShared := func(other *node) bool { return other != operand && other.value.SharesMemory(v) }
-		if operand.len != n.len || slices.ContainsFunc(operands, isShared) || !g.machine.Reclaim(v, n.len) {
-			continue
-		}
-		if len(operand.shape) == len(n.shape) {
-			return v
-		}
-		return v.Window(0, n.shape)
-	}
-	return g.machine.Empty(array.Float32, n.shape...)
-}
-
-// consume appends the stack code for the subtree n of the expression whole, and counts the leaves as read.
-func (g *Graph) consume(program []byte, n *node, whole *term) []byte {
+func (g *Graph) finishLeaves(n *node) {
 	for _, input := range n.inputs {
 		if input.value == nil {
-			program = g.consume(program, input, whole)
+			g.finishLeaves(input)
+		} else {
+			g.finishReading(input)
+		}
+	}
+}
+
+// express issues the commands for the tree below n. The result overwrites an operand that has no other use.
+func (g *Graph) express(n *node) *value {
+	e := g.prepare(n, nil)
+	dst := g.resultOf(e)
+	g.issue(e, dst)
+	if dst.len < n.len {
+		return dst.expand(n.shape)
+	}
+	return dst
+}
+
+// resultOf returns the destination for an expression. It has length 1 along an axis on which no operand varies.
+func (g *Graph) resultOf(e *expression) *value {
+	for i, v := range e.operands[:e.count] {
+		isAlike := v.len == e.len && len(v.shape) == len(e.shape) && v.dtype().ElementSize() == e.dtype.ElementSize()
+		if !isAlike || e.last[i] != 0 || !g.canOverwrite(v) || !e.canWriteTo(v) {
 			continue
 		}
-		program = append(program, kernel.OpLoad+byte(kernel.MaxPlanes*whole.index(input)))
-		g.finishReading(input)
-	}
-	return append(program, n.op.code...)
-}
-
-// isStrided reports whether the binary kernel suits a node better, because it reads a large slice in place. The
-// expression kernel would need a copy of that slice.
-func (n *node) isStrided() bool {
-	if len(n.inputs) != 2 || n.op.code[0] >= kernel.OpBinary+byte(kernel.Equal) {
-		return false
-	}
-	a, b := n.inputs[0], n.inputs[1]
-	return (a.isSliceOf(n.len) || b.isSliceOf(n.len)) && a.readsMemory() && b.readsMemory()
-}
-
-// isSliceOf reports whether the value of n has count distinct elements with gaps between them.
-func (n *node) isSliceOf(count int) bool {
-	return n.value != nil && !n.isDense && hasGaps(n.value, count)
-}
-
-func hasGaps(v *machine.Value, count int) bool {
-	return v.Compact().Len() == count && !v.Transpose(v.Layout()...).IsDense()
-}
-
-func (n *node) readsMemory() bool { return n.value != nil || n.term.count > 0 }
-
-// combineStrided computes a binary node with the binary kernel, which reads strided operands in place. That kernel
-// fuses nothing, so any inputs that were to be fused into n are computed first.
-func (g *Graph) combineStrided(n *node) *machine.Value {
-	for _, input := range n.inputs {
-		if input.isFused() {
-			g.materialise(input)
+		if v.dtype() == e.dtype {
+			return v
 		}
+		retyped := *v
+		retyped.start.Type = e.dtype
+		return &retyped
 	}
-	f := kernel.Function(n.op.code[0] - kernel.OpBinary)
-	operands := []*machine.Value{g.take(n.inputs[0]), g.take(n.inputs[1])}
-	return inLayout(operands, func(operands []*machine.Value) *machine.Value {
-		return g.machine.Binary(f, operands[0], operands[1])
-	}).Expand(n.shape)
+	if e.isFlat && !e.isUniform {
+		return g.empty(e.dtype, e.shape)
+	}
+	shape, order := e.resultLayout()
+	return g.empty(e.dtype, order.permute(shape)).transpose(order.inverse())
+}
+
+// store copies src to dst, which has the same shape and does not overlap it.
+func (g *Graph) store(dst, src *value) {
+	e := &g.expression
+	e.compile(&node{recipe: recipe{shape: src.shape, len: src.len, dtype: src.dtype()}, value: src})
+	g.issue(e, dst)
+}
+
+// computeInto writes the result of n to dst, which shares no memory with any operand. It counts one reader of n as
+// finished.
+func (g *Graph) computeInto(dst *value, n *node) {
+	if n.value != nil {
+		g.store(dst, g.take(n))
+	} else {
+		g.issue(g.prepare(n, dst), dst)
+	}
 }

@@ -1,4 +1,4 @@
-// Package lazy defers operations on float32 tensors, so that it can fuse them and reuse their memory.
+// Package lazy defers operations on tensors, so that it can fuse them and reuse their memory.
 //
 // An operation only adds a node to a graph. The graph runs on the runner's machine when a result is read, or when
 // enough work has gathered. Go's garbage collector then tells which tensors the program can still reach. All readers of
@@ -12,11 +12,11 @@
 //   - A node is pending until the graph runs, and resident while its result is on the device.
 //   - A handle is the *Tensor that the program holds. The graph refers to it weakly, so that it can be collected.
 //   - A reader of a node is a pending node that has it as an input.
-//   - A command is one kernel launch. The expression kernel runs a small stack program for each element.
+//   - A command is one kernel launch. The kernel array_map runs a small stack program for each element.
 //   - To fuse a node is to compute it inside its reader's command, so that its result never reaches memory.
 //   - A temporary is a small result that is assumed to be unreachable. It is computed again if that was wrong.
 //   - To speculate is to treat most small results of a full graph as temporaries, which saves a garbage collection.
-//   - Words are a tensor of int32, as kernels take positions. All other tensors are float32.
+//   - A value is a strided view of device memory, which holds a node's result.
 package lazy
 
 import (
@@ -40,18 +40,19 @@ const (
 // A Graph holds the tensors of one device.
 type Graph struct {
 	mu      sync.Mutex
+	device  machine.Device
 	machine *machine.Machine
-	err     error // the first failure of the device, after which no tensor is valid
-	current []int // the shape of the result that is being allocated
+	checker kernel.Checker
+	err     error   // the first failure of the device, after which no tensor is valid
+	current *recipe // of the result that is being allocated
 
-	instructions   []operation // by opcode, so that most elementwise operations need no allocation
-	zero           *operation  // the commonest constant
-	angleReduction *operation
+	instructions *instructions
+	expression   expression // is reused for each elementwise command
 
-	pending  []*node          // in the order of their creation, so that a node follows its inputs
-	resident []*node          // computed, and reachable at the last collection
-	spare    []*node          // zeroed, for reuse
-	operands []*machine.Value // is reused for the inputs of each computeFunc
+	pending  []*node  // in the order of their creation, so that a node follows its inputs
+	resident []*node  // computed, and reachable at the last collection
+	spare    []*node  // zeroed, for reuse
+	operands []*value // is reused for the inputs of each computeFunc
 
 	pendingLen     int
 	uncollectedLen int
@@ -71,15 +72,17 @@ type Tensor struct {
 	token   *runToken // set if a speculative run has treated the tensor as a temporary
 	isNamed bool      // the program uses it beyond one expression, so it is no temporary
 
-	words atomic.Pointer[Tensor] // the result of ToWords, or nil
+	cast atomic.Pointer[Tensor] // the last conversion of a constant, which a loop needs again
 }
 
 // A recipe describes an operation, apart from its inputs.
 type recipe struct {
 	shape   []int
 	len     int
+	dtype   kernel.DType
 	kind    kind
 	compute computeFunc // set for a view or a general operation
+	axis    int         // along which the inputs are joined
 	op      *operation  // set for an elementwise operation or a constant
 }
 
@@ -90,8 +93,9 @@ const (
 	general     kind = iota // by its computeFunc
 	view                    // by compute too, and usually without a command
 	constant                // as part of its readers' commands
-	elementwise             // by the expression kernel, together with the inputs that are fused into it
+	elementwise             // by array_map, together with the inputs that are fused into it
 	joined                  // by putting its inputs one after the other
+	replaced                // by writing its second input to a part of its first, which its computeFunc selects
 )
 
 // A node is an operation and its result. Its only strong reference to a Tensor is the owner field, which is cleared
@@ -108,24 +112,19 @@ type node struct {
 	readers     int  // pending nodes that have yet to read the result
 	fitsReader  bool // one of them can fuse it
 
-	value   *machine.Value // the result, once it is computed
-	isDense bool           // The value is in row-major order, without gaps.
-	term    term           // valid for an elementwise node or a constant, until it has a value
+	value *value // the result, once it is computed
+	term  term   // valid for an elementwise node or a constant, until it has a value
 }
 
-// A computeFunc issues the commands of a node. It may donate its inputs, which lets the machine overwrite them. It must
-// not capture a Tensor, which could then never be collected.
-type computeFunc func(m *machine.Machine, in []*machine.Value) *machine.Value
+// A computeFunc issues the commands of a node. It must not capture a Tensor, which could then never be collected.
+type computeFunc func(g *Graph, in []*value) *value
 
 // New returns an empty graph.
 func New(device machine.Device, target machine.Target) *Graph {
 	m := machine.New(device)
 	m.Target = target
 	m.DropsOutgrown = true
-	return &Graph{
-		machine: m, instructions: newInstructions(), zero: &operation{code: kernel.Constant(0)},
-		angleReduction: newAngleReduction(),
-	}
+	return &Graph{device: device, machine: m, instructions: new(instructions)}
 }
 
 // Target returns the kind of device that the graph's commands should suit.
@@ -133,6 +132,9 @@ func (g *Graph) Target() machine.Target { return g.machine.Target }
 
 // Shape returns the lengths of the axes. The caller must not modify them.
 func (t *Tensor) Shape() []int { return t.shape }
+
+// DType returns the type of the elements.
+func (t *Tensor) DType() kernel.DType { return t.dtype }
 
 // Len returns the number of elements.
 func (t *Tensor) Len() int { return t.len }
@@ -149,19 +151,19 @@ func (g *Graph) locked(do func()) {
 	abort.On(g.err)
 }
 
-func (g *Graph) newTensor(k kind, shape []int) *Tensor {
-	return &Tensor{graph: g, kind: k, shape: shape, len: array.Count(shape)}
+func (g *Graph) newTensor(k kind, dtype kernel.DType, shape []int) *Tensor {
+	return &Tensor{graph: g, kind: k, dtype: dtype, shape: shape, len: array.Count(shape)}
 }
 
 // compute adds a node whose commands f issues, and returns its tensor.
-func (g *Graph) compute(shape []int, f computeFunc, inputs ...*Tensor) *Tensor {
-	return g.computeHeavy(shape, array.Count(shape), f, inputs...)
+func (g *Graph) compute(dtype kernel.DType, shape []int, f computeFunc, inputs ...*Tensor) *Tensor {
+	return g.computeHeavy(dtype, shape, array.Count(shape), f, inputs...)
 }
 
 // computeHeavy adds a node for an expensive operation, such as a matmul, whose commands f issues, and returns its
 // tensor. Its work, expressed as a number of elementwise results, counts towards the limit at which the graph runs.
-func (g *Graph) computeHeavy(shape []int, work int, f computeFunc, inputs ...*Tensor) *Tensor {
-	t := g.newTensor(general, shape)
+func (g *Graph) computeHeavy(dtype kernel.DType, shape []int, work int, f computeFunc, inputs ...*Tensor) *Tensor {
+	t := g.newTensor(general, dtype, shape)
 	t.compute = f
 	return g.add(t, work, inputs)
 }
@@ -170,7 +172,7 @@ func (g *Graph) computeHeavy(shape []int, work int, f computeFunc, inputs ...*Te
 // constant instead, so that no kernel sees it.
 func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	if t.len == 0 {
-		return g.Full(0, t.shape...)
+		return g.Zeros(t.dtype, t.shape...)
 	}
 	t.inputs = append(t.room[:0], inputs...)
 	g.mu.Lock()
@@ -214,7 +216,7 @@ func (g *Graph) newNode() *node {
 
 // canFuse reports whether n can compute an input in its own commands, and needs each element only once.
 func (n *node) canFuse(input *node) bool {
-	return n.kind == joined || n.kind == elementwise && n.len == input.len
+	return n.kind == joined || n.kind == replaced && input != n.inputs[0] || n.kind == elementwise && n.len == input.len
 }
 
 // run submits the commands of all pending nodes whose results can still be read.
@@ -259,33 +261,34 @@ func (g *Graph) evaluate(n *node) {
 		return
 	}
 	mark := g.machine.Mark()
-	g.current = n.shape
+	g.current = &n.recipe
 	switch n.kind {
 	case elementwise:
 		g.fuse(n)
 	case joined:
 		g.join(n)
+	case replaced:
+		g.replace(n)
 	default:
 		in := g.operands[:0]
 		for _, input := range n.inputs {
 			in = append(in, g.take(input))
 		}
-		g.setValue(n, n.compute(g.machine, in))
+		g.setValue(n, n.compute(g, in))
 		g.operands = in
 	}
 	g.machine.Collect(mark)
 }
 
-func (g *Graph) setValue(n *node, v *machine.Value) {
+func (g *Graph) setValue(n *node, v *value) {
 	n.value = v
-	n.isDense = v.IsDense()
-	g.machine.Retain(v)
+	g.machine.Retain(v.memory)
 }
 
 // take returns the result of n to one of its readers, and counts that reader as finished.
-func (g *Graph) take(n *node) *machine.Value {
+func (g *Graph) take(n *node) *value {
 	if n.kind == constant {
-		return g.machine.Express(n.op.code).Expand(n.shape)
+		return g.express(n)
 	}
 	if n.value == nil {
 		g.setValue(n, g.express(n))
@@ -298,6 +301,6 @@ func (g *Graph) take(n *node) *machine.Value {
 func (g *Graph) finishReading(n *node) {
 	n.readers--
 	if !n.isNeeded() {
-		g.machine.Release(n.value)
+		g.machine.Release(n.value.memory)
 	}
 }

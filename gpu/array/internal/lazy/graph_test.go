@@ -1,6 +1,7 @@
 package lazy
 
 import (
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -57,11 +58,32 @@ func newGraph(t *testing.T) (*Graph, *countingDevice) {
 	return g, d
 }
 
-func first(t *Tensor) float32 {
-	var x [1]float32
-	t.Read(0, x[:])
-	return x[0]
+func upload(g *Graph, elements []float32, shape ...int) *Tensor {
+	t := g.Empty(kernel.F32, shape...)
+	data, _ := binary.Append(nil, binary.LittleEndian, elements)
+	t.Write(0, data)
+	return t
 }
+
+// read returns the first n elements.
+func read(t *Tensor, n int) []float32 {
+	data, elements := make([]byte, 4*n), make([]float32, n)
+	t.Read(0, data)
+	binary.Decode(data, binary.LittleEndian, elements)
+	return elements
+}
+
+func first(t *Tensor) float32 { return read(t, 1)[0] }
+
+func (t *Tensor) with(f kernel.Function, x float32) *Tensor {
+	return t.Combine(f, t.graph.Float(kernel.F32, float64(x)))
+}
+
+func (t *Tensor) scale(x float32) *Tensor { return t.with(kernel.Times, x) }
+
+func (t *Tensor) sub(u *Tensor) *Tensor { return t.Combine(kernel.Minus, u) }
+
+func (t *Tensor) mul(u *Tensor) *Tensor { return t.Combine(kernel.Times, u) }
 
 // large is a length at which a tensor has a buffer to itself.
 const large = 1 << 20
@@ -70,22 +92,21 @@ func TestChainIsOneCommandInPlace(t *testing.T) {
 	g, d := newGraph(t)
 	x := g.Random(kernel.Uniform, 1, 0, []int{large})
 	x.Apply(kernel.Exp) // Nothing reads this result.
-	x.Scale(2).With(kernel.Plus, 1).Apply(kernel.Sqrt).Mul(x).Eval()
-	if want := []kernel.Op{kernel.Random, kernel.Expression}; !slices.Equal(d.commands, want) || d.buffers != 1 {
+	x.scale(2).with(kernel.Plus, 1).Apply(kernel.Sqrt).mul(x).Eval()
+	if want := []kernel.Op{kernel.Random, kernel.ArrayMap}; !slices.Equal(d.commands, want) || d.buffers != 1 {
 		t.Errorf("the commands are %v in %d buffers, want %v in one", d.commands, d.buffers, want)
 	}
 }
 
 func TestSmallExpressionsAreComputedInTheirPlaceWithoutACollection(t *testing.T) {
 	g, d := newGraph(t)
-	x := g.Upload([]float32{1, 2, 3, 4}, 2, 2)
+	x := upload(g, []float32{1, 2, 3, 4}, 2, 2)
 	a, b := x.SliceAs([]int{2}, 0, Stride{0, 1, 1}), x.SliceAs([]int{2}, 0, Stride{1, 1, 1})
-	have := make([]float32, 4)
-	Stack(b.Sub(a).Scale(10), a.Mul(b).Remainder(2)).Read(0, have)
+	have := read(Stack(b.sub(a).scale(10), a.mul(b).with(kernel.Modulo, 2)), 4)
 	if want := []float32{20, 20, 1, 0}; !slices.Equal(have, want) {
 		t.Errorf("the result is %v, want %v", have, want)
 	}
-	if want := []kernel.Op{kernel.Expression, kernel.Expression}; !slices.Equal(d.commands, want) {
+	if want := []kernel.Op{kernel.ArrayMap, kernel.ArrayMap}; !slices.Equal(d.commands, want) {
 		t.Errorf("the commands are %v, want %v", d.commands, want)
 	}
 }
@@ -93,9 +114,9 @@ func TestSmallExpressionsAreComputedInTheirPlaceWithoutACollection(t *testing.T)
 func TestTemporariesThatTheProgramKeepsAreComputedOnlyOnceMore(t *testing.T) {
 	const n = 3 * maxPendingNodes
 	g, d := newGraph(t)
-	steps := []*Tensor{g.Upload([]float32{0}, 1)}
+	steps := []*Tensor{upload(g, []float32{0}, 1)}
 	for i := range n {
-		steps = append(steps, steps[i].With(kernel.Plus, 1))
+		steps = append(steps, steps[i].with(kernel.Plus, 1))
 	}
 	for i, step := range slices.Backward(steps) {
 		if have := first(step); have != float32(i) {
@@ -109,10 +130,10 @@ func TestTemporariesThatTheProgramKeepsAreComputedOnlyOnceMore(t *testing.T) {
 
 // oscillate runs a loop on small tensors, and returns the position after every so many steps.
 func oscillate(g *Graph, steps, interval int) (kept []*Tensor) {
-	x, v := g.Upload([]float32{1}, 1), g.Upload([]float32{0}, 1)
+	x, v := upload(g, []float32{1}, 1), upload(g, []float32{0}, 1)
 	for i := 1; i <= steps; i++ {
-		v = v.Sub(x.Scale(0.01))
-		x = x.Add(v.Scale(0.01))
+		v = v.sub(x.scale(0.01))
+		x = x.add(v.scale(0.01))
 		if i%interval == 0 {
 			kept = append(kept, x)
 		}
@@ -128,8 +149,7 @@ func TestSpeculationChangesNoResultAndPausesForALoopThatKeepsItsSteps(t *testing
 		if pauses, want := g.speculation.held >= maxHeldRuns, interval < steps; pauses != want {
 			t.Errorf("interval %d: %d runs are held", interval, g.speculation.held)
 		}
-		have := make([]float32, len(kept))
-		Stack(kept...).Read(0, have)
+		have := read(Stack(kept...), len(kept))
 		x, v := float32(1), float32(0)
 		for i := 1; i <= steps; i++ {
 			v -= float32(x * 0.01)
@@ -146,13 +166,13 @@ func TestSpeculationChangesNoResultAndPausesForALoopThatKeepsItsSteps(t *testing
 
 func TestReachableViewKeepsItsElements(t *testing.T) {
 	g, _ := newGraph(t)
-	x := g.Upload(slices.Repeat([]float32{3}, large), large)
+	x := upload(g, slices.Repeat([]float32{3}, large), large)
 	view := x.Range(0, 0, large/2)
 	polynomial := x
 	for range 8 { // This needs several commands.
-		polynomial = polynomial.Mul(x).With(kernel.Plus, 1)
+		polynomial = polynomial.mul(x).with(kernel.Plus, 1)
 	}
-	changed := x.Replace([]Stride{{0, 1, 1}}, g.Full(7, 1))
+	changed := x.Replace([]Stride{{0, 1, 1}}, g.Float(kernel.F32, 7, 1))
 	have := []float32{first(polynomial), first(changed), first(view)}
 	if want := []float32{22963, 7, 3}; !slices.Equal(have, want) {
 		t.Errorf("the results start with %v, want %v", have, want)
@@ -168,13 +188,13 @@ func TestLoopsHaveFlatMemory(t *testing.T) {
 		next                func(g *Graph, x *Tensor) *Tensor
 		iterations, buffers int
 	}{
-		"deferred": {func(_ *Graph, x *Tensor) *Tensor { return x.Sub(x.Reduce(kernel.ReduceMax, 0)) }, 3000, 3},
-		"read":     {func(_ *Graph, x *Tensor) *Tensor { return x.Scale(first(x)) }, 50, 2},
-		"inputs":   {func(g *Graph, x *Tensor) *Tensor { return x.Add(g.Input(path, 0, []int{large})) }, 30, 10},
+		"deferred": {func(_ *Graph, x *Tensor) *Tensor { return x.sub(x.Reduce(kernel.Most, 0, kernel.F32)) }, 3000, 3},
+		"read":     {func(_ *Graph, x *Tensor) *Tensor { return x.scale(first(x)) }, 50, 2},
+		"inputs":   {func(g *Graph, x *Tensor) *Tensor { return x.add(g.Input(kernel.F32, path, 0, large)) }, 30, 10},
 	} {
 		g, d := newGraph(t)
 		d.dry = true
-		x := g.Empty(large)
+		x := g.Empty(kernel.F32, large)
 		for i := range c.iterations {
 			x = c.next(g, x)
 			if d.buffers > c.buffers || len(g.resident) > 2*c.buffers {
@@ -187,10 +207,10 @@ func TestLoopsHaveFlatMemory(t *testing.T) {
 func TestProbesDoNotKeepTheirSteps(t *testing.T) {
 	g, d := newGraph(t)
 	d.dry = true
-	x := g.Empty(large)
+	x := g.Empty(kernel.F32, large)
 	var probes []*Tensor
 	for range 100 {
-		x = x.Scale(2)
+		x = x.scale(2)
 		probes = append(probes, x.Range(0, 5, 6))
 	}
 	Concat(0, probes...).Eval()
@@ -202,8 +222,8 @@ func TestProbesDoNotKeepTheirSteps(t *testing.T) {
 func TestLargeProductsAreSplitAmongLists(t *testing.T) {
 	g, d := newGraph(t)
 	d.dry = true
-	x := g.Empty(4096, 4096)
-	x.MatMul(x).Reshape(1, 1, 1, 1<<24).Correlate(g.Empty(1, 1, 1, 70_000)).Eval()
+	x := g.Empty(kernel.F32, 4096, 4096)
+	x.MatMul(x).Reshape(1, 1, 1, 1<<24).Correlate(g.Empty(kernel.F32, 1, 1, 1, 70_000)).Eval()
 	if d.lists < 2 {
 		t.Errorf("the work took %d lists", d.lists)
 	}
@@ -211,8 +231,8 @@ func TestLargeProductsAreSplitAmongLists(t *testing.T) {
 
 func TestFailureOfTheDeviceFailsEveryLaterRead(t *testing.T) {
 	g, _ := newGraph(t)
-	x := g.Upload([]float32{1}, 1)
-	for _, do := range []func(){func() { g.Input("missing", 0, []int{1}) }, x.Eval} {
+	x := upload(g, []float32{1}, 1)
+	for _, do := range []func(){func() { g.Input(kernel.F32, "missing", 0, 1) }, x.Eval} {
 		if err := abort.Catch(do); !errors.Is(err, guest.ErrDevice) {
 			t.Errorf("the error is %v, want that of the device", err)
 		}

@@ -1,128 +1,153 @@
 package lazy
 
 import (
+	"encoding/binary"
+
 	"idlemesh/gpu/internal/runner/array"
-	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/kernel"
 )
 
-// Words is a dense tensor whose memory holds int32 instead of float32, as kernels take and give positions. It has no
-// views, because a copy through float32 would change the words that look like NaN.
-type Words struct{ tensor *Tensor }
+// A Call is one command with a new result. Its operands from A on are some tensors.
+type Call struct {
+	Command kernel.Command
+	Shape   []int
+	// InC is the number of elements at the end of the result that are the operand C, in the type that Command gives it.
+	InC int
+}
 
-var int32Operand = kernel.Operand{Type: kernel.I32}
-
-// launch adds a node for one command, whose operands from A on are the inputs.
-func (g *Graph) launch(c kernel.Command, shape []int, inputs ...*Tensor) *Tensor {
-	return g.compute(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		out := m.Empty(array.Float32, shape...)
-		m.Emit(c, append([]*machine.Value{out}, in...)...)
+// On adds the node of a call, and returns its result in the given type.
+func (c Call) On(dtype kernel.DType, inputs ...*Tensor) *Tensor {
+	return inputs[0].graph.compute(dtype, c.Shape, func(g *Graph, in []*value) *value {
+		command, out := c.Command, g.empty(dtype, c.Shape)
+		operands := [4]*value{out}
+		for i, v := range in {
+			operands[1+i] = g.packed(v)
+		}
+		if c.InC > 0 {
+			command.C = out.window(out.len-c.InC, []int{c.InC}).operand()
+			command.C.Type = c.Command.C.Type
+		}
+		g.launch(command, operands[:]...)
 		return out
 	}, inputs...)
 }
 
-func (t *Tensor) cast(from, to kernel.DType, count int, shape []int) *Tensor {
-	c := kernel.Command{Op: kernel.Cast, M: 1, N: uint32(count)}
-	c.A.Type, c.Dst.Type = from, to
-	return t.graph.launch(c, shape, t)
+// Arange returns the I32 numbers from 0 to n-1.
+func (g *Graph) Arange(n int) *Tensor {
+	return g.compute(kernel.I32, []int{n}, func(g *Graph, _ []*value) *value {
+		c, out := kernel.Command{Op: kernel.ArrayMap, M: 1, N: 1, K: 1, L: uint32(n)}, g.empty(kernel.I32, []int{n})
+		c.Params[0] = binary.LittleEndian.Uint32([]byte{kernel.MapIndex, 0, kernel.MapCast + byte(kernel.I32), 0})
+		g.launch(c, out)
+		return out
+	})
 }
 
-// AsWords declares that Write has filled t with int32.
-func (t *Tensor) AsWords() Words { return Words{t} }
-
-// ToWords converts whole numbers to int32. The result lives as long as t, because a loop often uses the same positions.
-func (t *Tensor) ToWords() Words {
-	words := t.words.Load()
-	if words == nil {
-		words = t.cast(kernel.F32, kernel.I32, t.Len(), t.Shape())
-		t.words.Store(words)
+// Gather selects positions of an axis, as array_gather does. They are I32 or I64, and count in row-major order.
+func (t *Tensor) Gather(axis int, positions *Tensor) *Tensor {
+	shape := Replaced(t.shape, axis, positions.len)
+	if t.len == 0 {
+		return t.graph.Zeros(t.dtype, shape...)
 	}
-	return Words{words}
+	return t.graph.compute(t.dtype, shape, func(g *Graph, in []*value) *value {
+		return g.inLayout(in[0], axis, func(x *value, axis int) *value {
+			c, out := along(kernel.ArrayGather, x.shape, axis), g.empty(x.dtype(), Replaced(x.shape, axis, in[1].len))
+			c.N, c.L = uint32(in[1].len), c.N
+			g.launch(c, out, x, g.packed(in[1]))
+			return out
+		})
+	}, t, positions)
 }
 
-// PackBytes makes a word of each row of a matrix with four signed bytes, of which the lowest comes first.
-func (t *Tensor) PackBytes() Words {
-	return Words{t.cast(kernel.F32, kernel.I8, t.Len(), t.Shape()[:1])}
-}
-
-// Shape returns the lengths of the axes.
-func (w Words) Shape() []int { return w.tensor.Shape() }
-
-// Floats converts the words to float32, which rounds those beyond 2^24.
-func (w Words) Floats() *Tensor {
-	return w.tensor.cast(kernel.I32, kernel.F32, w.tensor.Len(), w.Shape())
-}
-
-// Bytes undoes PackBytes.
-func (w Words) Bytes() *Tensor {
-	n := w.tensor.Len()
-	return w.tensor.cast(kernel.I8, kernel.F32, 4*n, []int{n, 4})
-}
-
-// Rows returns the rows of a matrix that have the given numbers.
-func (t *Tensor) Rows(numbers Words) *Tensor {
-	count, size, width := numbers.tensor.Len(), t.Shape()[0], t.Shape()[1]
-	c := kernel.Command{Op: kernel.GetRows, B: int32Operand, M: uint32(count), N: uint32(width), K: uint32(size)}
-	return t.graph.launch(c, []int{count, width}, t, numbers.tensor)
-}
-
-// AddRows returns the matrix t with each of the given rows added to the row of its number, in order.
-func (t *Tensor) AddRows(numbers Words, rows *Tensor) *Tensor {
-	count, size, width := numbers.tensor.Len(), t.Shape()[0], t.Shape()[1]
-	if count == 0 {
+// Scatter returns the matrix t after array_scatter has written rows to it, with the given flags. It works in place
+// unless t has another use.
+func (t *Tensor) Scatter(flags uint16, positions, rows *Tensor) *Tensor {
+	if positions.len == 0 {
 		return t
 	}
-	c := kernel.Command{Op: kernel.GetRowsBack, B: int32Operand, M: uint32(count), N: uint32(width), K: uint32(size)}
-	return t.graph.compute(t.Shape(), func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		out := writable(m, in[0], in[1])
-		m.Emit(c, out, in[1], in[2])
+	c := kernel.Command{
+		Op: kernel.ArrayScatter, Flags: flags, N: uint32(positions.len), K: uint32(t.shape[1]), L: uint32(t.shape[0]),
+	}
+	return t.graph.compute(t.dtype, t.shape, func(g *Graph, in []*value) *value {
+		out := g.writable(in[0], in[1], in[2])
+		g.launch(c, out, g.packed(in[1]), g.packed(in[2]))
 		return out
-	}, t, rows, numbers.tensor)
+	}, t, rows, positions)
 }
 
-// SortRows sorts the last axis in ascending order. The sort is stable, and puts NaN last. It runs once for each result
-// that is used.
-func (t *Tensor) SortRows() (sorted *Tensor, positions Words) {
-	shape, keys := t.Shape(), t.Apply(kernel.Neg) // The kernel sorts in descending order.
-	result := func(i int) *Tensor {
-		return t.graph.compute(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-			n := in[0].Dim(-1)
-			c := kernel.Command{Op: kernel.TopK, C: int32Operand, M: uint32(in[0].Len() / n), N: uint32(n), K: uint32(n)}
-			out := [...]*machine.Value{m.Empty(array.Float32, shape...), m.Empty(array.Float32, shape...)}
-			m.Emit(c, out[0], in[0], nil, out[1])
-			return out[i]
-		}, keys)
+// Sort returns the first k of each sorted row, for a register type and the flags of array_sort.
+func (t *Tensor) Sort(flags uint16, k int) *Tensor {
+	last, dtype := len(t.shape)-1, t.dtype
+	if flags&kernel.Positions != 0 {
+		dtype = kernel.I64
 	}
-	return result(0).Apply(kernel.Neg), Words{result(1)}
+	c := along(kernel.ArraySort, t.shape, last)
+	c.Flags, c.K = flags, uint32(k)
+	return Call{Command: c, Shape: Replaced(t.shape, last, k)}.On(dtype, t)
 }
 
 // NumbersPerCounter is how many random numbers the kernel makes of each value of its counter.
 const NumbersPerCounter = 4
 
-// Random returns numbers of a distribution of the random kernel.
+// Random returns numbers of a distribution of the random kernel, which are I32 for its raw words and otherwise F32.
 func (g *Graph) Random(distribution kernel.Function, seed, counter uint64, shape []int) *Tensor {
 	const perCommand = 1 << 26
-	return g.compute(shape, func(m *machine.Machine, _ []*machine.Value) *machine.Value {
-		out := m.Empty(array.Float32, array.Count(shape))
-		for start := 0; start < out.Len(); start += perCommand {
-			part := out.Slice(0, start, min(perCommand, out.Len()-start), 1)
+	dtype := kernel.F32
+	if distribution == kernel.Bits {
+		dtype = kernel.I32
+	}
+	return g.compute(dtype, shape, func(g *Graph, _ []*value) *value {
+		out := g.empty(dtype, shape)
+		for start := 0; start < out.len; start += perCommand {
+			part := out.window(start, []int{min(perCommand, out.len-start)})
 			first := counter + uint64(start/NumbersPerCounter)
-			m.Emit(kernel.Command{Op: kernel.Random, M: 1, N: uint32(part.Len()), Params: [10]uint32{
+			g.launch(kernel.Command{Op: kernel.Random, M: 1, N: uint32(part.len), Params: [10]uint32{
 				kernel.RNGSeed: uint32(seed), kernel.RNGSeedHigh: uint32(seed >> 32),
 				kernel.RNGCounter: uint32(first), kernel.RNGCounterHigh: uint32(first >> 32),
 				kernel.RandomDistribution: distribution,
 			}}, part)
 		}
-		return m.Reshape(out, shape...)
+		return out
 	})
 }
 
-// Rotate multiplies the complex number t[k, b, q] + i·t[k, b, n+q] by exp(i·k·angles[q]), for n angles.
-func (t *Tensor) Rotate(angles *Tensor) *Tensor {
-	shape := t.Shape()
-	c := kernel.Command{Op: kernel.RoPE, Flags: kernel.Halves,
-		M: uint32(shape[0]), N: uint32(shape[1]), K: uint32(shape[2])}
-	return t.graph.compute(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		return m.InPlace(c, in[0].Donate(), in[1])
-	}, t, angles)
+// Transform returns the discrete Fourier transform of re + i·im along an axis, whose length has no prime factor above
+// 5. The imaginary part may be nil.
+func Transform(re, im *Tensor, axis int) (_, _ *Tensor) {
+	shape := re.shape
+	outer, n, inner := array.Count(shape[:axis]), shape[axis], array.Count(shape[axis+1:])
+	for n > 1 || im == nil {
+		// This is the four-step algorithm. The first step of a long transform leaves shorter ones to do.
+		length := firstStep(n, outer*inner)
+		c := kernel.Command{Op: kernel.ArrayFFT, M: uint32(outer), N: uint32(length), K: uint32(n / length), L: uint32(inner)}
+		if length < n {
+			c.Flags = kernel.Twiddle
+		}
+		c.C.Type = re.dtype
+		inputs := []*Tensor{re, im}
+		if im == nil {
+			inputs = inputs[:1]
+		}
+		both := Call{c, append([]int{2}, shape...), re.len}.On(re.dtype, inputs...)
+		re, im = both.SliceAs(shape, 0, Stride{0, 1, 1}), both.SliceAs(shape, 0, Stride{1, 1, 1})
+		n, inner = n/length, inner*length
+	}
+	return re, im
+}
+
+// firstStep returns the length that one command takes of so many transforms of length n. A CPU needs enough transforms
+// to fill its vectors, and short ones to stay in its cache.
+func firstStep(n, transforms int) int {
+	const shortest, longest, vector = 32, 1024, 8
+	if n <= shortest || n <= longest && transforms >= vector {
+		return n
+	}
+	for length := 2; ; length++ {
+		reach := length * length
+		if n > longest*longest {
+			reach *= length
+		}
+		if reach >= n && n%length == 0 {
+			return length
+		}
+	}
 }

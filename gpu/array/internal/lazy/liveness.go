@@ -166,7 +166,7 @@ func (g *Graph) sweep() {
 	defer g.machine.Collect(g.machine.Mark())
 	g.resident = slices.DeleteFunc(g.resident, func(n *node) bool {
 		if !n.isNeeded() {
-			g.machine.Release(n.value)
+			g.machine.Release(n.value.memory)
 		}
 		return n.unreachable
 	})

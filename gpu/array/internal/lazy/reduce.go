@@ -1,10 +1,9 @@
 package lazy
 
 import (
-	"slices"
+	"math"
 
 	"idlemesh/gpu/internal/runner/array"
-	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/kernel"
 )
 
@@ -13,27 +12,31 @@ const (
 	maxTerms = 4096
 	// reduceBlock is the length of the blocks of a longer axis. Blocks keep a sum accurate, and all cores busy.
 	reduceBlock = 512
-	// productBlock is the length of the blocks into which a matmul's long inner axis is split.
-	productBlock = 4096
-	// flopPerElement is the arithmetic that takes a device as long as a pass over one element in memory.
-	flopPerElement = 64
 )
 
-// Reduce folds an axis that is not empty to length 1, with a function of the reduce kernel.
-func (t *Tensor) Reduce(f kernel.Function, axis int) *Tensor {
+// along returns the command of a kernel that sees a dense tensor as the axes before one, that axis, and those after it.
+func along(op kernel.Op, shape []int, axis int) kernel.Command {
+	return kernel.Command{
+		Op: op, M: uint32(array.Count(shape[:axis])), N: uint32(shape[axis]), K: uint32(array.Count(shape[axis+1:])),
+	}
+}
+
+// Reduce folds an axis that is not empty to length 1, with a function of array_reduce. The result has the given
+// register type.
+func (t *Tensor) Reduce(f kernel.Function, axis int, dtype kernel.DType) *Tensor {
 	n := t.Shape()[axis]
 	switch {
 	case n == 1:
-		return t
+		return t.Cast(dtype)
 	case n <= maxTerms:
-		return t.reduceOnce(f, axis)
+		return t.reduceOnce(f, axis, dtype)
 	}
 	block := blockLength(n, reduceBlock)
-	partial := t.inBlocks(axis, block).reduceOnce(f, axis+1).Reshape(Replaced(t.Shape(), axis, n/block)...)
+	partial := t.inBlocks(axis, block).reduceOnce(f, axis+1, dtype).Reshape(Replaced(t.Shape(), axis, n/block)...)
 	if rest := n % block; rest > 0 {
-		partial = Concat(axis, partial, t.Range(axis, n-rest, n).reduceOnce(f, axis))
+		partial = Concat(axis, partial, t.Range(axis, n-rest, n).reduceOnce(f, axis, dtype))
 	}
-	return partial.Reduce(f, axis)
+	return partial.Reduce(f, axis, dtype)
 }
 
 // blockLength returns the length, at most limit, of the blocks for an axis of length n. It prefers a divisor of n,
@@ -53,92 +56,61 @@ func (t *Tensor) inBlocks(axis, length int) *Tensor {
 	return t.Range(axis, 0, count*length).Reshape(Replaced(t.Shape(), axis, count, length)...)
 }
 
-// Replaced returns a shape that has the given lengths in the place of one axis.
-func Replaced(shape []int, axis int, lengths ...int) []int {
-	result := make([]int, len(shape)-1+len(lengths))
-	copy(result, shape[:axis])
-	copy(result[axis:], lengths)
-	copy(result[axis+len(lengths):], shape[axis+1:])
-	return result
+func (t *Tensor) reduceOnce(f kernel.Function, axis int, dtype kernel.DType) *Tensor {
+	return t.graph.computeHeavy(dtype, Replaced(t.Shape(), axis, 1), t.Len(), func(g *Graph, in []*value) *value {
+		return g.inLayout(in[0], axis, func(x *value, axis int) *value {
+			c, out := along(kernel.ArrayReduce, x.shape, axis), g.empty(dtype, Replaced(x.shape, axis, 1))
+			c.Params[kernel.ArrayFunction] = f
+			if dtype == kernel.F32 && x.dtype() == dtype { // The kernel reduce is tuned for every device.
+				c.Op = kernel.Reduce
+				c.Params[kernel.ReduceFunction] = [...]kernel.Function{
+					kernel.Plus: kernel.ReduceSum, kernel.Times: kernel.ReduceProduct, kernel.Least: kernel.ReduceMin,
+					kernel.Most: kernel.ReduceMax,
+				}[f]
+			}
+			g.launch(c, out, x)
+			return out
+		})
+	}, t)
 }
 
-func (t *Tensor) reduceOnce(f kernel.Function, axis int) *Tensor {
-	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		if in[0].IsDense() {
-			return reduceDense(m, f, in[0], axis)
-		}
-		order := layoutOf(in[0])
-		return order.leave(reduceDense(m, f, m.Dense(order.enter(in[0])), slices.Index(order, axis)))
+// Scan returns the running results of a function of array_scan along an axis, for a register type.
+//
+// A long axis is scanned in blocks. The total of the earlier blocks is then the very number that the previous block
+// ends with, so a running sum never moves against the sign of a term.
+func (t *Tensor) Scan(f kernel.Function, axis int) *Tensor {
+	n := t.shape[axis]
+	if n <= maxTerms || t.len == 0 {
+		return t.scanOnce(f, axis)
 	}
-	return t.graph.computeHeavy(Replaced(t.Shape(), axis, 1), t.Len(), compute, t)
-}
-
-func reduceDense(m *machine.Machine, f kernel.Function, x *machine.Value, axis int) *machine.Value {
-	outer, n, inner := array.Count(x.Shape[:axis]), x.Shape[axis], array.Count(x.Shape[axis+1:])
-	out := m.Empty(array.Float32, Replaced(x.Shape, axis, 1)...)
-	c := kernel.Command{Op: kernel.Reduce, Dst: m.Address(out), A: m.Address(x),
-		M: uint32(outer), N: uint32(n), K: uint32(inner), Params: [10]uint32{kernel.ReduceFunction: f}}
-	m.Queue(&c, kernel.Cost{FLOP: uint64(outer * n * inner), Bytes: uint64(wordBytes * outer * (n + 1) * inner)})
-	return out
-}
-
-// MatMul multiplies the matrices in the last two axes, and broadcasts over the others.
-func (t *Tensor) MatMul(u *Tensor) *Tensor {
-	left, right := len(t.Shape())-2, len(u.Shape())-2
-	rows, depth, columns := t.Shape()[left], u.Shape()[right], u.Shape()[right+1]
-	shape := append(array.Broadcast(t.Shape()[:left], u.Shape()[:right]), rows, columns)
+	length := max(blockLength(n, maxTerms), (n-1)/kernel.MaxTerms+1)
+	blocks := (n-1)/length + 1
+	padded := Concat(axis, t, t.graph.Zeros(t.dtype, Replaced(t.shape, axis, blocks*length-n)...))
+	inner := padded.inBlocks(axis, length).scanOnce(f, axis+1)
+	ends := inner.Range(axis+1, length-1, length).scanOnce(f, axis)
+	first := inner.Slice(axis, Stride{0, 1, 1}, Stride{0, 1, 1}) // Repeating an element changes no extreme.
 	switch {
-	case depth == 0:
-		return t.graph.Full(0, shape...)
-	case rows*columns == 1 && depth > productBlock: // A matmul would add these products on one core, without vectors.
-		return t.Mul(u.swap(right, right+1)).Reduce(kernel.ReduceSum, len(shape)-1)
-	case depth > 2*productBlock && rows*columns <= productBlock:
-		return t.matMulInBlocks(u, shape)
+	case f == kernel.Plus && t.dtype.IsFloat():
+		first = t.graph.Float(t.dtype, math.Copysign(0, -1), first.shape...)
+	case f == kernel.Plus:
+		first = t.graph.Zeros(t.dtype, first.shape...)
+	case f == kernel.Times:
+		first = t.graph.Integer(t.dtype, 1, first.shape...)
 	}
-	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		if columns <= shortAxis && rows > shortAxis && (left+right == 0 || columns == 1 && left == right) { // See layoutFor.
-			return m.MatMul(in[1].Move(-2, -1), in[0].Move(-2, -1), machine.Epilogue{}).Move(-2, -1)
-		}
-		return m.MatMul(in[0], in[1], machine.Epilogue{})
-	}
-	work := array.Count(shape) * (1 + 2*depth/flopPerElement)
-	return t.graph.computeHeavy(shape, work, compute, t, u)
+	earlier := Concat(axis, first, ends.Range(axis, 0, blocks-1))
+	return earlier.Combine(f, inner).Reshape(padded.shape...).Range(axis, 0, n)
 }
 
-// MatVec returns the product of t, a matrix or a vector, with the vector u. As in NumPy, a vector adds no axis to the
-// result.
-func (t *Tensor) MatVec(u *Tensor) *Tensor {
-	shape, depth := t.shape[:len(t.shape)-1], u.len
-	rows := array.Count(shape)
-	if depth == 0 || depth > productBlock {
-		return t.Reshape(rows, depth).MatMul(u.Reshape(depth, 1)).Reshape(shape...)
-	}
-	compute := func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		if len(shape) == 0 {
-			return m.MatVec(in[0].Unsqueeze(0), in[1], shape)
-		}
-		return m.MatVec(in[0], in[1], shape)
-	}
-	return t.graph.computeHeavy(shape, t.len, compute, t, u)
-}
-
-// matMulInBlocks computes a small product with a long inner axis as a batch of partial products (split-K).
-func (t *Tensor) matMulInBlocks(u *Tensor, shape []int) *Tensor {
-	left, right := len(t.Shape())-1, len(u.Shape())-2
-	depth := t.Shape()[left]
-	partial := t.inBlocks(left, productBlock).swap(left-1, left).MatMul(u.inBlocks(right, productBlock))
-	product := partial.Reduce(kernel.ReduceSum, len(shape)-2).Reshape(shape...)
-	if start := depth - depth%productBlock; start < depth {
-		return product.Add(t.Range(left, start, depth).MatMul(u.Range(right, start, depth)))
-	}
-	return product
-}
-
-func (t *Tensor) swap(a, b int) *Tensor {
-	axes := make([]int, len(t.Shape()))
-	for i := range axes {
-		axes[i] = i
-	}
-	axes[a], axes[b] = b, a
-	return t.Transpose(axes...)
+func (t *Tensor) scanOnce(f kernel.Function, axis int) *Tensor {
+	return t.graph.compute(t.dtype, t.shape, func(g *Graph, in []*value) *value {
+		return g.inLayout(in[0], axis, func(x *value, axis int) *value {
+			c, out := along(kernel.ArrayScan, x.shape, axis), x
+			c.Params[kernel.ArrayFunction] = f
+			if !g.canOverwrite(x) {
+				out = g.empty(x.dtype(), x.shape)
+			}
+			g.launch(c, out, x)
+			return out
+		})
+	}, t)
 }

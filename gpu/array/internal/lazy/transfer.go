@@ -2,11 +2,11 @@ package lazy
 
 import (
 	"runtime"
-	"unsafe"
 	"weak"
 
+	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
-	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
 )
 
 // maxUploadedLen is the number of uploaded elements after which the graph runs. An upload takes device memory at once,
@@ -14,48 +14,52 @@ import (
 const maxUploadedLen = 1 << 23
 
 // Empty returns a tensor that the caller must fill with Write before any other use.
-func (g *Graph) Empty(shape ...int) *Tensor {
-	return g.allocate(shape, func() *machine.Value { return g.machine.Empty(array.Float32, shape...) })
+func (g *Graph) Empty(dtype kernel.DType, shape ...int) *Tensor {
+	return g.allocate(dtype, shape, func() *value { return g.empty(dtype, shape) })
 }
 
-// Input returns a tensor with the bytes of one of the task's inputs, which bypass the module's memory.
-func (g *Graph) Input(path string, offset int64, shape []int) *Tensor {
-	return g.allocate(shape, func() *machine.Value { return g.machine.Input(path, uint64(offset), shape) })
+// Input returns a tensor with the bytes of one of the task's inputs, which bypass the module's memory. They must be a
+// whole number of words.
+func (g *Graph) Input(dtype kernel.DType, path string, offset int64, shape ...int) *Tensor {
+	return g.allocate(dtype, shape, func() *value {
+		return g.adopt(g.machine.Input(path, uint64(offset), wordsFor(dtype, array.Count(shape))), dtype, shape)
+	})
 }
 
 // allocate returns a tensor whose device memory create allocates immediately, instead of when the graph runs.
-func (g *Graph) allocate(shape []int, create func() *machine.Value) *Tensor {
-	count := array.Count(shape)
-	if count == 0 {
-		return g.Full(0, shape...)
+func (g *Graph) allocate(dtype kernel.DType, shape []int, create func() *value) *Tensor {
+	t := g.newTensor(general, dtype, shape)
+	if t.len == 0 {
+		return g.Zeros(dtype, shape...)
 	}
-	t := g.newTensor(general, shape)
 	g.locked(func() {
-		g.uncollectedLen += max(count, nodeLen)
-		g.uploadedLen += max(count, nodeLen)
+		g.uncollectedLen += max(t.len, nodeLen)
+		g.uploadedLen += max(t.len, nodeLen)
 		if g.uploadedLen >= maxUploadedLen {
 			g.run()
 		}
 		defer g.machine.Collect(g.machine.Mark())
-		g.current = shape
 		t.node = &node{recipe: t.recipe, handle: weak.Make(t)}
+		g.current = &t.node.recipe
 		g.setValue(t.node, create())
 		g.resident = append(g.resident, t.node)
 	})
 	return t
 }
 
-// Upload returns a tensor with a copy of the elements.
-func (g *Graph) Upload(elements []float32, shape ...int) *Tensor {
-	t := g.Empty(shape...)
-	t.Write(0, Bytes(elements))
-	return t
+// transfer has the device write or read the bytes of a dense tensor, from the given element on.
+func (t *Tensor) transfer(move func(kernel.Buffer, uint64, []byte) error, start int, data []byte) {
+	t.graph.locked(func() {
+		v := t.node.value
+		t.graph.machine.Flush()
+		abort.On(move(v.start.Buffer, v.start.Offset+uint64((v.offset+start)*t.dtype.ElementSize()), data))
+	})
 }
 
 // Write stores data in a tensor from Empty, from the given element on.
 func (t *Tensor) Write(start int, data []byte) {
 	if len(data) > 0 {
-		t.graph.locked(func() { t.graph.machine.Upload(t.node.value, start, data) })
+		t.transfer(t.graph.device.Write, start, data)
 	}
 }
 
@@ -74,33 +78,55 @@ func (t *Tensor) Eval() {
 		if n.value == nil {
 			g.run()
 		}
-		if n.isDense {
+		if n.value.isPacked() {
 			return
 		}
 		g.uncollectedLen += t.Len()
-		g.current = n.shape
+		g.current = &n.recipe
 		m := g.machine
 		defer m.Collect(m.Mark())
-		m.Release(n.value)
-		g.setValue(n, m.Dense(n.value))
+		m.Release(n.value.memory)
+		g.setValue(n, g.copied(n.value))
 		m.Flush()
 	})
 	runtime.KeepAlive(t)
 }
 
-// Read fills dst with the elements from the given one on, in row-major order.
-func (t *Tensor) Read(start int, dst []float32) {
+// Read fills dst with the bytes of the elements from the given one on, in row-major order.
+func (t *Tensor) Read(start int, dst []byte) {
 	if t.isConstant() {
+		size := t.dtype.ElementSize()
 		for i := range dst {
-			dst[i] = t.op.number()
+			dst[i] = byte(t.op.bits >> (i & (size - 1) * 8))
 		}
 		return
 	}
 	t.Eval()
-	t.graph.locked(func() { t.graph.machine.Download(t.node.value, start, Bytes(dst)) })
+	t.transfer(t.graph.device.Read, start, dst)
 }
 
-// Bytes returns the memory of some words. Every supported platform is little-endian, as devices and files are.
-func Bytes[T float32 | int32](words []T) []byte {
-	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(words))), 4*len(words))
+// Lend computes the given tensors, and calls use with their device addresses while it has exclusive use of the device.
+// An empty tensor has a zero address. The function use may write to tensors that come from Empty. An error from it is
+// returned, and leaves the graph usable.
+func (g *Graph) Lend(tensors []*Tensor, use func([]kernel.Operand) error) (err error) {
+	all := make([]*Tensor, len(tensors))
+	for i, t := range tensors {
+		all[i] = t
+		if t.isConstant() {
+			all[i] = t.Reinterpret(t.dtype, t.shape...) // A constant has no memory.
+		}
+		all[i].Eval()
+	}
+	g.locked(func() {
+		addresses := make([]kernel.Operand, len(all))
+		for i, t := range all {
+			if t.Len() > 0 {
+				addresses[i] = t.node.value.operand()
+			}
+		}
+		g.machine.Flush()
+		err = use(addresses)
+	})
+	runtime.KeepAlive(all)
+	return err
 }

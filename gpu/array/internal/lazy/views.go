@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"idlemesh/gpu/internal/runner/array"
-	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
 )
 
 // A Stride selects Count positions of an axis, which begin at Start and are a positive Step apart.
@@ -13,9 +13,9 @@ type Stride struct{ Start, Count, Step int }
 // view adds a node that rearranges t, as a rule without a copy.
 func (t *Tensor) view(shape []int, f computeFunc) *Tensor {
 	if t.isConstant() {
-		return t.graph.repeat(t.op, shape)
+		return t.graph.repeat(t.dtype, t.op, shape)
 	}
-	v := t.graph.newTensor(view, shape)
+	v := t.graph.newTensor(view, t.dtype, shape)
 	v.compute = f
 	return t.graph.add(v, v.len, []*Tensor{t})
 }
@@ -25,9 +25,7 @@ func (t *Tensor) Reshape(shape ...int) *Tensor {
 	if slices.Equal(shape, t.Shape()) {
 		return t
 	}
-	return t.view(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		return m.Reshape(in[0], shape...)
-	})
+	return t.view(shape, func(g *Graph, in []*value) *value { return g.reshape(in[0], shape) })
 }
 
 // Expand broadcasts t to a shape.
@@ -35,7 +33,7 @@ func (t *Tensor) Expand(shape ...int) *Tensor {
 	if slices.Equal(shape, t.Shape()) {
 		return t
 	}
-	return t.view(shape, func(_ *machine.Machine, in []*machine.Value) *machine.Value { return in[0].Expand(shape) })
+	return t.view(shape, func(_ *Graph, in []*value) *value { return in[0].expand(shape) })
 }
 
 // Transpose returns the tensor whose axis i is axes[i] of t.
@@ -43,8 +41,32 @@ func (t *Tensor) Transpose(axes ...int) *Tensor {
 	if slices.IsSorted(axes) {
 		return t
 	}
-	shape := layout(axes).permute(t.Shape())
-	return t.view(shape, func(_ *machine.Machine, in []*machine.Value) *machine.Value { return in[0].Transpose(axes...) })
+	return t.view(layout(axes).permute(t.shape), func(_ *Graph, in []*value) *value { return in[0].transpose(axes) })
+}
+
+func (t *Tensor) swap(a, b int) *Tensor { return t.Transpose(swapped(len(t.shape), a, b)...) }
+
+// swapped returns the transposition that exchanges two axes.
+func swapped(rank, a, b int) layout {
+	axes := make(layout, rank)
+	for i := range axes {
+		axes[i] = i
+	}
+	axes[a], axes[b] = b, a
+	return axes
+}
+
+// Reinterpret returns the row-major bytes of t as the elements of another type and shape, which have no more bytes.
+func (t *Tensor) Reinterpret(dtype kernel.DType, shape ...int) *Tensor {
+	return t.graph.compute(dtype, shape, func(g *Graph, in []*value) *value {
+		v := g.packed(in[0])
+		if v.offset*v.dtype().ElementSize()%dtype.ElementSize() != 0 {
+			v = g.copied(v)
+		}
+		result := v.window(0, shape)
+		result.start.Type, result.offset = dtype, v.offset*v.dtype().ElementSize()/dtype.ElementSize()
+		return result
+	}, t)
 }
 
 // Slice selects positions of consecutive axes, from the given one on.
@@ -64,15 +86,15 @@ func (t *Tensor) SliceAs(shape []int, axis int, strides ...Stride) *Tensor {
 		return t.Reshape(shape...)
 	}
 	start, isWindow := window(t.shape, axis, strides, count)
-	return t.view(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		if isWindow && in[0].IsDense() {
-			return detached(m, in[0].Window(start, shape), count)
+	return t.view(shape, func(g *Graph, in []*value) *value {
+		if isWindow && in[0].isDense() {
+			return g.detached(in[0].window(start, shape))
 		}
-		v := detached(m, slice(in[0], axis, strides), count)
-		if slices.Equal(v.Shape, shape) {
+		v := g.detached(in[0].slice(axis, strides...))
+		if slices.Equal(v.shape, shape) {
 			return v
 		}
-		return m.Reshape(v, shape...)
+		return g.reshape(v, shape)
 	})
 }
 
@@ -93,27 +115,15 @@ func window(shape []int, axis int, strides []Stride, count int) (start int, ok b
 // detached returns the view v, or a copy of it if the view is a tiny part of its buffer. A program that keeps one row
 // of each step would otherwise keep the whole buffer of every step. It also copies a view whose elements are not
 // adjacent, such as a column, which every reader would otherwise have to gather.
-func detached(m *machine.Machine, v *machine.Value, count int) *machine.Value {
-	const leastLen, leastRatio = 8 << 10, 32
-	if v.StorageLen() < max(leastLen, leastRatio*count) && !v.IsScattered() {
+func (g *Graph) detached(v *value) *value {
+	const leastWords, leastRatio = 8 << 10, 32
+	if v.memory.StorageLen() < max(leastWords, leastRatio*wordsFor(v.dtype(), v.len)) && !v.isScattered() {
 		return v
 	}
-	if v.IsDense() {
-		out := m.Empty(array.Float32, v.Shape...)
-		m.CopyDense(m.Address(out), v, count)
-		return out
+	if v.isDense() {
+		return g.copied(v)
 	}
-	order := layoutOf(v)
-	return order.leave(m.Writable(order.enter(v)))
-}
-
-func slice(v *machine.Value, axis int, strides []Stride) *machine.Value {
-	for i, s := range strides {
-		if s.Count < v.Shape[axis+i] {
-			v = v.Slice(axis+i, s.Start, s.Count, s.Step)
-		}
-	}
-	return v
+	return g.copiedInLayout(v)
 }
 
 // Range selects the positions from start up to end of one axis.
@@ -121,29 +131,11 @@ func (t *Tensor) Range(axis, start, end int) *Tensor {
 	return t.Slice(axis, Stride{start, end - start, 1})
 }
 
-// Replace returns t with part in the place of t.Slice(0, strides...). It works in place unless t has another use.
-func (t *Tensor) Replace(strides []Stride, part *Tensor) *Tensor {
-	if part.Len() == 0 {
-		return t
-	}
-	return t.graph.compute(t.Shape(), func(m *machine.Machine, in []*machine.Value) *machine.Value {
-		if in[0].IsDense() {
-			out := writable(m, in[0], in[1])
-			m.Store(slice(out, 0, strides), in[1])
-			return out
-		}
-		order := layoutOf(in[0])
-		out := order.leave(writable(m, order.enter(in[0]), in[1]))
-		m.Store(order.enter(slice(out, 0, strides)), order.enter(in[1]))
-		return out
-	}, t, part)
-}
-
-// writable returns a dense tensor with the elements of v, which a kernel may overwrite while it reads other. It reuses
-// the memory of v only if other does not share that memory.
-func writable(m *machine.Machine, v, other *machine.Value) *machine.Value {
-	if v.SharesMemory(other) {
-		return m.Writable(v)
-	}
-	return m.Writable(v.Donate())
+// Replaced returns a shape that has the given lengths in the place of one axis.
+func Replaced(shape []int, axis int, lengths ...int) []int {
+	result := make([]int, len(shape)-1+len(lengths))
+	copy(result, shape[:axis])
+	copy(result[axis:], lengths)
+	copy(result[axis+len(lengths):], shape[axis+1:])
+	return result
 }

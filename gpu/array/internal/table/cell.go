@@ -18,13 +18,8 @@ const (
 	outOfRange // of float64
 )
 
-const (
-	// safeFloat32 is where float32 begins to round integers.
-	safeFloat32 = 1 << 24
-	// A number of at most shortNumberLen bytes has at most seven digits and a point, so rounding it to float32 loses
-	// nothing worth a notice.
-	shortNumberLen = 8
-)
+// safeFloat64 is where float64 begins to round integers.
+const safeFloat64 = 1 << 53
 
 // parseCell returns a cell's kind and its nearest float64. A comma counts as a decimal point.
 func parseCell(cell string) (kind, float64) {
@@ -70,5 +65,5 @@ func mayBeThousands(cell string, mark int) bool {
 // isExactly reports whether a float equals the integer in a cell.
 func isExactly(cell string, value float64) bool {
 	value = math.Abs(value)
-	return value < safeFloat32 || strconv.FormatFloat(value, 'f', 0, 64) == strings.TrimLeft(cell, "+-0")
+	return value < safeFloat64 || strconv.FormatFloat(value, 'f', 0, 64) == strings.TrimLeft(cell, "+-0")
 }

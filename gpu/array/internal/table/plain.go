@@ -10,16 +10,6 @@ import (
 // neither the other forms nor the errors. Tenants pay for fuel, and loading 16 MB of six-digit decimals takes 1.3
 // billion units this way, against 8.9 billion with encoding/csv and strconv alone.
 
-// traits are the properties of a number that the first pass takes note of.
-type traits uint8
-
-const (
-	isDecimal traits = 1 << iota // It has a point or an exponent.
-	isLong                       // It has more than shortNumberLen bytes, without its sign.
-	isLarge                      // It is an integer of at least safeFloat32.
-	anyTraits = isDecimal | isLong | isLarge
-)
-
 const (
 	// A float64 holds every integer of maxDigits digits, and every power of ten up to maxExponent. One operation on
 	// both therefore gives the nearest float64 (Clinger's fast path).
@@ -29,8 +19,8 @@ const (
 
 // A plainParser converts plain rows of one length.
 type plainParser struct {
-	allowed []traits  // in each column
-	values  []float64 // of the last row
+	takesDecimals []bool    // for each column: whether a number may have a point or an exponent
+	values        []float64 // of the last row
 	// onlyChecks leaves the values out, because the first pass needs none.
 	onlyChecks bool
 	// These tables have powers of ten. Their lengths are powers of two, so that a masked index needs no check.
@@ -38,12 +28,12 @@ type plainParser struct {
 	scales [16]uint64
 }
 
-// resize prepares the parser for rows of width cells. The caller then sets the traits that it allows.
+// resize prepares the parser for rows of width cells. The caller then says which columns take decimals.
 func (p *plainParser) resize(width int) {
 	if len(p.values) == width {
 		return
 	}
-	p.allowed = make([]traits, width)
+	p.takesDecimals = make([]bool, width)
 	p.values = make([]float64, width)
 	power := 1.0
 	for i := range p.powers {
@@ -81,11 +71,11 @@ func valueOf(digits uint64) uint64 {
 // text must have a line feed, and wordSize bytes after that. The signs and lengths of numbers are unpredictable, so
 // parse avoids branching on them.
 func (p *plainParser) parse(text []byte, separator byte) int {
-	at, last, onlyChecks := 0, len(p.allowed)-1, p.onlyChecks
-	for column, allowed := range p.allowed {
+	at, last, onlyChecks := 0, len(p.takesDecimals)-1, p.onlyChecks
+	for column, takesDecimals := range p.takesDecimals {
 		minus := (uint64(text[at]^'-') - 1) >> 63
 		at += int(minus)
-		start, mantissa, exponent, found := at, uint64(0), 0, traits(0)
+		start, mantissa, exponent, isDecimal := at, uint64(0), 0, false
 		for digit := text[at] - '0'; digit <= 9; digit = text[at] - '0' {
 			mantissa = 10*mantissa + uint64(digit)
 			at++
@@ -93,7 +83,7 @@ func (p *plainParser) parse(text []byte, separator byte) int {
 		whole, next := at-start, text[at]
 		if next == '.' {
 			at++
-			found = isDecimal
+			isDecimal = true
 			for n := wordSize; n == wordSize; {
 				var digits uint64
 				n, digits = leadingDigits(binary.LittleEndian.Uint64(text[at : at+wordSize]))
@@ -113,10 +103,10 @@ func (p *plainParser) parse(text []byte, separator byte) int {
 			if exponent += power; size == 0 || exponent < -maxExponent || exponent > maxExponent {
 				return 0
 			}
-			at, found = at+1+size, isDecimal
+			at, isDecimal = at+1+size, true
 			next = text[at]
 		}
-		if allowed != anyTraits && traitsOf(found, mantissa, at-start)&^allowed != 0 {
+		if isDecimal && !takesDecimals {
 			return 0
 		}
 		if column == last {
@@ -138,17 +128,6 @@ func (p *plainParser) parse(text []byte, separator byte) int {
 		p.values[column] = value * float64(1-2*int64(minus))
 	}
 	return at
-}
-
-// traitsOf adds the traits that follow from a number's digits and from its size in bytes.
-func traitsOf(found traits, mantissa uint64, size int) traits {
-	if found == 0 && mantissa >= safeFloat32 {
-		found = isLarge
-	}
-	if size > shortNumberLen {
-		found |= isLong
-	}
-	return found
 }
 
 // parseExponent returns the value and the length in bytes of an exponent with a sign and two digits, as printf writes

@@ -45,9 +45,9 @@ func (t *tally) add(count, line int) {
 }
 
 type column struct {
-	hasDecimals          bool
-	missing              tally
-	inexact32, inexact64 example
+	hasDecimals bool
+	missing     tally
+	inexact     example
 }
 
 // DetectHeader lets Scan decide whether the first row is a header.
@@ -213,16 +213,7 @@ func (s *scanner) addPlainRows(width int) {
 	plain.resize(width)
 	knowsMark := s.point.line > 0 && (s.isMarkCertain || s.records.Separator != ';')
 	for i, c := range s.columns[:width] {
-		plain.allowed[i] = 0
-		if c.hasDecimals && knowsMark {
-			plain.allowed[i] |= isDecimal
-		}
-		if s.floats.rounded32 {
-			plain.allowed[i] |= isLong
-		}
-		if c.inexact32.line > 0 {
-			plain.allowed[i] |= isLarge
-		}
+		plain.takesDecimals[i] = c.hasDecimals && knowsMark
 	}
 	for s.records.nextPlain() != nil {
 		s.rows++
@@ -239,7 +230,6 @@ func (s *scanner) refuseLengths(short, long rowLength) {
 func (s *scanner) addCell(e example) {
 	c := &s.columns[e.column]
 	kind, value := parseCell(e.cell)
-	rounded := float64(float32(value))
 	switch kind {
 	case text:
 		abort.Errorf("%v is not a number; write plain numbers, without units or thousands separators, remove rows of "+
@@ -250,21 +240,12 @@ func (s *scanner) addCell(e example) {
 		c.missing.add(1, e.line)
 		return
 	case integer:
-		if c.inexact32.line == 0 && !isExactly(e.cell, rounded) {
-			c.inexact32 = e
-		}
-		if c.inexact64.line == 0 && !isExactly(e.cell, value) {
-			c.inexact64 = e
+		if c.inexact.line == 0 && !isExactly(e.cell, value) {
+			c.inexact = e
 		}
 	case decimal:
 		c.hasDecimals = true
 		s.addDecimalMark(e)
-	}
-	if rounded != value && (kind == integer || len(strings.TrimPrefix(e.cell, "-")) > shortNumberLen) {
-		s.floats.rounded32 = true
-	}
-	if math.IsInf(rounded, 0) && !math.IsInf(value, 0) {
-		s.floats.overflow32 = cmp.Or(s.floats.overflow32, e)
 	}
 }
 
@@ -322,8 +303,7 @@ func (s *scanner) finish() {
 		}
 		s.IsInteger = s.IsInteger && !c.hasDecimals && c.missing.count == 0
 		if !c.hasDecimals {
-			s.floats.inexact32 = cmp.Or(s.floats.inexact32, c.inexact32)
-			s.floats.inexact64 = cmp.Or(s.floats.inexact64, c.inexact64)
+			s.inexact = cmp.Or(s.inexact, c.inexact)
 		}
 	}
 	if absent.count > 0 {

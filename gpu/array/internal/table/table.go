@@ -29,9 +29,9 @@ type Table struct {
 
 	file       *io.SectionReader
 	headerRows int
-	start, end int // the range of columns that is read
-	width      int // of the file
-	floats     floatLimits
+	start, end int     // the range of columns that is read
+	width      int     // of the file
+	inexact    example // the first cell in a column of integers that float64 would round
 
 	records *recordReader
 	values  []float64 // the current row's values if the row is plain, or nil
@@ -92,7 +92,7 @@ func (t *Table) rewind() {
 	}
 	t.records.plain.resize(t.width)
 	for i := range t.width {
-		t.records.plain.allowed[i] = anyTraits
+		t.records.plain.takesDecimals[i] = true
 	}
 }
 
@@ -106,35 +106,16 @@ func (t *Table) nextRow() {
 	}
 }
 
-// floatLimits records the first cells that a float type cannot hold, for the messages of CheckFloats.
-type floatLimits struct {
-	inexact32, inexact64 example // in a column of integers
-	overflow32           example
-	rounded32            bool
-}
-
 // An example is a cell with its position, to be quoted in a message. The zero value stands for none.
 type example struct {
 	line, column int
 	cell         string
 }
 
-// CheckFloats aborts if float32, or float64, would change a column of integers or make a number infinite. It returns
-// further notices.
-func (t *Table) CheckFloats(isFloat64 bool) []string {
-	inexact, name := t.floats.inexact32, "float32"
-	if isFloat64 {
-		inexact, name = t.floats.inexact64, "float64"
+// CheckFloats aborts if float64 would change a column of integers.
+func (t *Table) CheckFloats() {
+	if t.inexact.line > 0 {
+		abort.Errorf("%v is an integer that float64 would round, and other cells are decimal or missing; load its column "+
+			"alone by adding its name to the path, or add a decimal point if it may be rounded", t.inexact)
 	}
-	if inexact.line > 0 {
-		abort.Errorf("%v is an integer that %s would round, and other cells are decimal or missing; load its column "+
-			"alone by adding its name to the path, or add a decimal point if it may be rounded", inexact, name)
-	}
-	if !isFloat64 && t.floats.overflow32.line > 0 {
-		abort.Errorf("%v is too large for float32; scale the column, or use LoadExact", t.floats.overflow32)
-	}
-	if !isFloat64 && t.floats.rounded32 {
-		return []string{"has numbers with many digits, which are rounded to float32"}
-	}
-	return nil
 }

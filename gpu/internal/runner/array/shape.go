@@ -134,3 +134,23 @@ func Index(i int64, n int) int {
 	}
 	return int(i)
 }
+
+// Restrided returns the strides with which a view that is not empty has another shape, or nil if there are none.
+func Restrided(oldShape, oldStrides, shape []int) []int {
+	dims, merged := Coalesce(oldShape, oldStrides)
+	strides, group := make([]int, len(shape)), 0
+	for i, d := range shape {
+		if d == 1 {
+			continue
+		}
+		if dims[group]%d != 0 {
+			return nil
+		}
+		dims[group] /= d
+		strides[i] = dims[group] * merged[0][group]
+		if dims[group] == 1 {
+			group++
+		}
+	}
+	return strides
+}

@@ -42,20 +42,6 @@ func (v *Value) Window(start int, shape []int) *Value {
 // StorageLen returns the number of elements in the memory that v keeps alive.
 func (v *Value) StorageLen() int { return v.store.len }
 
-// IsScattered reports whether v has several distinct elements, of which no two are next to each other in memory.
-func (v *Value) IsScattered() (isScattered bool) {
-	for axis, n := range v.Shape {
-		switch {
-		case n == 1 || v.strides[axis] == 0:
-		case v.strides[axis] == 1:
-			return false
-		default:
-			isScattered = true
-		}
-	}
-	return isScattered
-}
-
 // Reclaim reports whether a kernel may overwrite the dense tensor v, which has n elements, because nothing else refers
 // to its memory. The value then stands for that kernel's result.
 func (m *Machine) Reclaim(v *Value, n int) bool {
@@ -67,17 +53,11 @@ func (m *Machine) Reclaim(v *Value, n int) bool {
 	return true
 }
 
-// Queue queues a command that has its addresses already, and whose cost the caller knows. Unlike with Emit, only the
-// device checks the command.
+// Queue queues a command that has its addresses already, and whose cost the caller knows. Only the device checks the
+// command.
 func (m *Machine) Queue(c *kernel.Command, cost kernel.Cost) {
 	m.makeRoom(1, cost)
 	m.pending = append(m.pending, *c)
-}
-
-// CopyDense copies the count elements of a dense tensor.
-func (m *Machine) CopyDense(dst kernel.Operand, v *Value, count int) {
-	c := kernel.Command{Op: kernel.Copy, Dst: dst, A: m.operand(v), M: 1, N: uint32(count)}
-	m.Queue(&c, kernel.Cost{Bytes: 2 * 4 * uint64(count)})
 }
 
 // MatVec multiplies a matrix by a vector, neither of which is empty. The result has the given shape.

@@ -243,20 +243,8 @@ func (v *Value) reshaped(shape []int) *Value {
 		w.donated = v.donated
 		return w
 	}
-	dims, merged := array.Coalesce(v.Shape, v.strides)
-	strides, group := make([]int, len(shape)), 0
-	for i, d := range shape {
-		if d == 1 {
-			continue
-		}
-		if dims[group]%d != 0 {
-			return nil
-		}
-		dims[group] /= d
-		strides[i] = dims[group] * merged[0][group]
-		if dims[group] == 1 {
-			group++
-		}
+	if strides := array.Restrided(v.Shape, v.strides, shape); strides != nil {
+		return v.view(shape, strides, 0)
 	}
-	return v.view(shape, strides, 0)
+	return nil
 }

@@ -48,7 +48,7 @@ func leastSquares() *array.Array {
 
 // logisticRegression fits the last column of a table by gradient descent.
 func logisticRegression() *array.Array {
-	table := must(array.Load("/in/d/table.csv"))
+	table := must(array.Load("/in/d/table.csv")).AsType(array.Float32)
 	x, y := table.At(":, :-1"), table.At(":, -1")
 	x = x.Sub(x.Mean(0)).Div(x.Std(0))
 	w := array.Zeros(x.Dim(1))

@@ -1,4 +1,6 @@
-"""Checks this directory's programs against their twins in NumPy, and compares their times: compare.py MESHCTL
+"""Checks this directory's programs against their twins in NumPy, and compares their times.
+
+    compare.py MESHCTL [scientific] [PROGRAM...]
 
 Both sides alternate for five rounds, each in a new process, and the medians count. A job's time is its task's, less
 the least that an empty task takes. Both times include reading the inputs.
@@ -14,6 +16,7 @@ import tempfile
 import time
 
 import numpy as np
+import scientific
 import twins
 
 ROUNDS = 5
@@ -31,7 +34,7 @@ def run_job(meshctl: pathlib.Path, name: str) -> float:
 def run_twin(name: str) -> tuple[float, np.ndarray]:
     start = time.perf_counter()
     with np.errstate(all="ignore"):
-        result = twins.PROGRAMS[name]()
+        result = (twins.PROGRAMS | scientific.PROGRAMS)[name]()
     return time.perf_counter() - start, np.asarray(result, float)
 
 
@@ -43,7 +46,7 @@ def compare(meshctl: pathlib.Path, name: str, empty: float) -> float:
             seconds, want = process.submit(run_twin, name).result()
         theirs.append(seconds)
     error = np.linalg.norm(np.nan_to_num(np.load("out/r.npy")) - np.nan_to_num(want))
-    if not error <= TOLERANCES.get(name, 1e-4) * np.linalg.norm(np.nan_to_num(want)):
+    if not error <= TOLERANCES.get(name, 1e-9 if name in scientific.PROGRAMS else 1e-4) * np.linalg.norm(np.nan_to_num(want)):
         sys.exit(f"{name} differs from NumPy by {error}")
     job, numpy = statistics.median(ours), statistics.median(theirs)
     print(f"{name}: {job:.3f} s, NumPy {numpy:.3f} s, ratio {numpy / job:.2f}", flush=True)
@@ -52,12 +55,14 @@ def compare(meshctl: pathlib.Path, name: str, empty: float) -> float:
 
 def main() -> None:
     meshctl = pathlib.Path(sys.argv[1]).resolve()
+    suite = scientific if "scientific" in sys.argv else twins
+    names = [name for name in suite.PROGRAMS if name in sys.argv] or suite.PROGRAMS
     with tempfile.TemporaryDirectory() as directory:
         os.chdir(directory)
         os.mkdir("data")
-        twins.make_inputs()
+        suite.make_inputs()
         empty = min(run_job(meshctl, "empty") for _ in range(2 * ROUNDS))
-        ratios = [compare(meshctl, name, empty) for name in twins.PROGRAMS]
+        ratios = [compare(meshctl, name, empty) for name in names]
     print(f"geometric mean {statistics.geometric_mean(ratios):.2f}, least {min(ratios):.2f}")
 
 

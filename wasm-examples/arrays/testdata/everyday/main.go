@@ -1,4 +1,4 @@
-// Command everyday has ten programs that compare.py times beside NumPy. Its argument names one, which saves /out/r.npy.
+// Command everyday has programs that compare.py times beside NumPy. Its argument names one, which saves /out/r.npy.
 package main
 
 import (
@@ -13,6 +13,10 @@ func main() {
 		"mandelbrot": mandelbrot, "smith": smithWaterman, "lj": lennardJones, "cg": conjugateGradients,
 		"hist": binMeans, "ising": ising, "ode": lorenzEnsemble, "lstsq": leastSquares, "hash": hashSearch,
 		"logreg": logisticRegression, "empty": func() *array.Array { return array.Zeros(1) },
+
+		"arc": arcDistances, "azimint": azimuthalIntegration, "cavity": cavityFlow, "correlation": correlation,
+		"fdtd": fdtd, "floyd": floydWarshall, "gemver": gemver, "hdiff": horizontalDiffusion, "solve": denseSolve,
+		"spectral": spectralFlow,
 	}
 	if err := programs[os.Args[1]]().Save("/out/r.npy"); err != nil {
 		log.Fatal(err)

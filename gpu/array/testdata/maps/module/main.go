@@ -26,8 +26,8 @@ func main() {
 		fmt.Print(maps.Report())
 		return
 	}
-	if os.Args[1] == "wide" {
-		fmt.Print(maps.WideReport())
+	if os.Args[1] == "types" {
+		fmt.Print(maps.TypesReport())
 		return
 	}
 	fmt.Println(array.Map(gather, array.Iota(9), []int32{1, 2, 3}))

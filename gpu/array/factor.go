@@ -1,0 +1,36 @@
+package array
+
+import (
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/kernel"
+)
+
+// Factor is how package linalg runs its kernels, which compute in float64. Programs cannot call it, because its first
+// argument is internal.
+//
+// The results have the type of a. If the kernel also writes the operand C, the first result is a vector without those
+// elements, and the second has them. Integers among them are positions below their number.
+func (a *Array) Factor(call lazy.Call, others ...*Array) (result, inC *Array) {
+	var all *lazy.Tensor
+	result = a.then(func() *Array {
+		inputs := []*lazy.Tensor{a.as(Float64).tensor()}
+		for _, other := range others {
+			inputs = append(inputs, other.as(Float64).tensor())
+		}
+		all = call.On(kernel.F64, inputs...)
+		if call.InC == 0 {
+			return newArray(Float64, all).as(a.dtype)
+		}
+		return newArray(Float64, all.Range(0, 0, all.Len()-call.InC)).as(a.dtype)
+	})
+	if call.InC == 0 {
+		return result, nil
+	}
+	return result, result.then(func() *Array {
+		rest := all.Range(0, all.Len()-call.InC, all.Len())
+		if call.Command.C.Type == kernel.I64 {
+			return integers(Int64, rest.Reinterpret(kernel.I64, call.InC), between(0, call.InC-1))
+		}
+		return newArray(Float64, rest).as(a.dtype)
+	})
+}
