@@ -53,7 +53,7 @@ class Counted:
         self.function, self.calls = function, io.StringIO()
 
     def __call__(self, *args):
-        self.calls.write(".")
+        print(end=".", file=self.calls)  # Unlike a call of write, print lets a step be skipped.
         return self.function(*args)
 
 
