@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/guest"

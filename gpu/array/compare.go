@@ -3,7 +3,7 @@ package array
 import (
 	"math"
 
-	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

@@ -3,8 +3,8 @@ package array
 import (
 	"slices"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

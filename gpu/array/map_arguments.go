@@ -6,8 +6,8 @@ import (
 	"slices"
 	"unsafe"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // A source says where the items get a parameter's value.

@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"slices"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // An elementLayout says how an array holds the values of a Go type whose numbers are all of one kind.

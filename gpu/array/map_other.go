@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unsafe"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // launch calls the Go function for one item after the other.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/guest"
 )

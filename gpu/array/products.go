@@ -1,9 +1,9 @@
 package array
 
 import (
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

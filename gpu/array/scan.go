@@ -1,7 +1,7 @@
 package array
 
 import (
-	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

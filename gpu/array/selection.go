@@ -3,9 +3,9 @@ package array
 import (
 	"slices"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // A selection is an index that has been resolved for a shape. It works in two steps, which NumPy calls basic and

@@ -4,9 +4,9 @@ import (
 	"math"
 	"slices"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // count checks a shape, and returns its number of elements.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // An Index is a part of what NumPy takes between brackets. It is one of these:

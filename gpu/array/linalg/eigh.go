@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"idlemesh/gpu/array"
-	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

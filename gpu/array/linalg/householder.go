@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"idlemesh/gpu/array"
-	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

@@ -2,7 +2,7 @@ package linalg
 
 import (
 	"idlemesh/gpu/array"
-	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"idlemesh/gpu/array"
-	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
 
