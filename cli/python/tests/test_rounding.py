@@ -20,8 +20,8 @@ def neighbours(dtype):
     middle = exact + exact.diff(append=2 * exact[-1:].double() - exact[-2:-1]).float() / 2
     middle[-1] = exact[-1] + (exact[-1] - exact[-2]) / 2
     near = [(middle.view(torch.int32) + step).view(torch.float32) for step in (-1, 0, 1)]
+    near += [(exact[1:].view(torch.int32) + step).view(torch.float32) for step in (-1, 1)]
     x = torch.cat([exact, *near, torch.tensor([torch.inf, torch.finfo().max])])
-    x = x[(x > 2**-110) | (x == x.to(dtype))]  # The reference lists the difference below this bound.
     return torch.cat([x, -x])
 
 

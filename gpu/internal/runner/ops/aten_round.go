@@ -8,8 +8,8 @@ import (
 )
 
 // The device stores a 16-bit tensor as float32, and the operator Round gives its elements the values of their type. The
-// programs here use Veltkamp's splitting: for c = x·(2^k + 1), the number c - (c - x) is x without its last k bits,
-// rounded to nearest with ties to even.
+// programs for float16 use Veltkamp's splitting: for c = x·(2^k + 1), the number c - (c - x) is x without its last k
+// bits, rounded to nearest with ties to even.
 
 // roundToType implements the operator Round.
 func roundToType(c *call) *value {
@@ -37,12 +37,12 @@ func roundToType(c *call) *value {
 	return x
 }
 
-// toBFloat16 splits x/2^16, so that no product overflows, and subnormal numbers are rounded at the right bit. Below
-// 2^-110 the division rounds too, which can change the last bit. The bounds keep an infinity from becoming NaN.
+// toBFloat16 cannot split x, because the product would overflow. It rounds x - x/2^16 once instead, which rounds x/2^16
+// to the last bit of x, also if x is subnormal. Adding x·0 gives a result of zero its sign.
 func toBFloat16() kernel.Expr {
-	scaled := x0.Mul(number(0x1p-16))
-	split := x0.Add(scaled).Combine(kernel.Least, number(math.MaxFloat32)).Combine(kernel.Most, number(-math.MaxFloat32))
-	return highPart(split, scaled).Mul(number(0x1p16))
+	isFinite := x0.Sub(x0).Combine(kernel.Equal, number(0))
+	rounded := x0.Mul(number(1 - 0x1p-16)).Sub(x0).Mul(number(-0x1p16))
+	return isFinite.Select(rounded.Add(x0.Mul(number(0))), x0)
 }
 
 // toFloat16Precision rounds to 11 significant bits, and turns magnitudes from a limit on into infinities.
