@@ -157,3 +157,28 @@ def test_subprocess_sees_the_script_s_gpu_and_is_told_that_it_trains_here(flags,
     got = run(tmp_path, "-m", "idlemesh", *flags, "sweep.py")
     assert (got.returncode, got.stdout) == (code, "True True\n" + trained), got.stderr
     assert "trains on this machine, because it is in a process that the script has started" in got.stderr
+
+
+CHILDREN = """
+import subprocess, sys
+
+for arguments in COMMANDS:
+    is_for_shell = isinstance(arguments, str)
+    command = f"{sys.executable} {arguments}" if is_for_shell else [sys.executable, *arguments]
+    print(subprocess.run(command, shell=is_for_shell).returncode, flush=True)
+"""
+
+
+def test_child_that_ignores_its_environment_starts_as_in_python(project):
+    program = "import sys; print(__name__, sys.argv, sys.path[:2], sys.flags, sys.warnoptions); sys.exit(3)"
+    commands = [["-I", "link.py", "-I", ""], ["-E", "link.py"], ["-Em", "project.train", "x"], ["-I", "project.zip"]]
+    commands += [["-W", "error", "-uI", "-c", program, "x"], ["-Ec" + program], ["-I", "-V"], "-E -m project 'a b'"]
+    (project / "sweep.py").write_text(f"COMMANDS = {commands}\n{CHILDREN}")
+    assert_as_in_python(project, "sweep.py")
+
+
+def test_child_that_ignores_its_environment_sees_the_script_s_gpu(tmp_path):
+    (tmp_path / "trial.py").write_text("import torch; print(torch.cuda.is_available())")
+    (tmp_path / "sweep.py").write_text(f"COMMANDS = {[['-I', 'trial.py'], '-E -m trial']}\n{CHILDREN}")
+    got = run(tmp_path, "-m", "idlemesh", "sweep.py")
+    assert got.stdout.split() == ["True", "0"] * 2, got.stderr

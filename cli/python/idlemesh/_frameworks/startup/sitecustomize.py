@@ -31,7 +31,6 @@ class _Adopter:
 
 def _run_hidden() -> None:
     """Runs the sitecustomize that this one hides, if there is one."""
-    sys.path[:] = [entry for entry in sys.path if os.path.abspath(entry) != _FOLDER]
     spec = importlib.machinery.PathFinder.find_spec("sitecustomize")
     if spec is not None and spec.loader is not None:
         sys.modules["sitecustomize"] = importlib.util.module_from_spec(spec)
@@ -40,4 +39,6 @@ def _run_hidden() -> None:
 
 if sys.version_info >= _OLDEST_PYTHON:
     sys.meta_path.insert(0, _Adopter())
-_run_hidden()
+sys.path[:] = [entry for entry in sys.path if os.path.abspath(entry) != _FOLDER]
+if globals().get("HIDES_OTHER", True):
+    _run_hidden()
