@@ -197,13 +197,23 @@ def dropout_that_is_drawn_again(device):
     layer, ones, masks = nn.Linear(3, 40).to(device), torch.ones(40, device=device), []
     on_mesh = ones + 0 * layer.bias.detach()
     layer(torch.ones(3, device=device)).sum().item()
-    for x in (on_mesh, on_mesh + 0) if device == "cpu" else (on_mesh, ones):
+    for x in (on_mesh, ones):
         torch.manual_seed(5)
         masks.append(torch.stack([F.dropout(x, 0.5), torch.dropout(x, 0.5, True), x.clone().bernoulli_(0.5)]))
     layer.zero_grad()
     y = checkpoint(lambda x: F.dropout(layer(x), 0.5), torch.ones(3, device=device), use_reentrant=False)
     y.square().sum().backward()
     return torch.equal(*masks), torch.equal(y == 0, layer.bias.grad == 0)
+
+
+@case
+def dropout_of_the_cpu(device):
+    model, results = trained("cpu"), []
+    for shape in ((2, 3, 5), (4, 64, 64), (6, 53, 53)):
+        x = (torch.randn(shape) + model(torch.ones(3)).sum()).detach()
+        results += [F.dropout(x, 0.3), F.dropout(x.mT), F.dropout1d(x), F.alpha_dropout(x, training=True)]
+        results += [F.scaled_dot_product_attention(x, x, x, dropout_p=0.3), x.clone().bernoulli_(0.2)]
+    return [(x * torch.randn(x.shape)).sum(1) for x in results], torch.rand(1)
 
 
 @case

@@ -1,12 +1,15 @@
 """Draws random numbers such that a seed gives the same ones wherever a tensor's elements are.
 
-PyTorch draws them on the client, from the generator of the named device. Two kinds would be too large to upload in
-every step, and come from the runner's generator: the masks of dropout, and the GPU's samples from a large vocabulary.
+PyTorch draws them on the client, from the generator of the named device. Two kinds of the GPU's numbers would be too
+large to upload in every step, and come from the runner's generator: the masks of dropout, and the samples from a large
+vocabulary. The CPU's masks must be those that an ordinary tensor gets, so large ones are uploaded as bits.
 """
 
+import math
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -19,6 +22,8 @@ from .names import CPU, GPU, named
 from .tensor import DeviceTensor, with_device
 
 _MIN_VOCABULARY = 1 << 12
+_MIN_PACKED = 1 << 14  # A mask with at least this many elements is uploaded as bits.
+_WORD_BITS = 16  # One float carries up to this many bits of a mask.
 _DROPOUT = (aten.bernoulli_.float, aten.native_dropout.default)
 # These operators read only the layout of their first operand.
 _FILLS = (aten.cauchy_, aten.exponential_, aten.geometric_, aten.log_normal_, aten.normal_, aten.random_, aten.uniform_)
@@ -36,9 +41,9 @@ class Draws:
         """Runs a random call of a named device. Its operands may be on the mesh or on the host."""
         with torch._C.DisableTorchFunction():
             on_mesh = [x for x in tensors_in([args, *kwargs.values()]) if isinstance(x, DeviceTensor)]
-            is_large = op is aten.multinomial.default and device is GPU and args[0].shape[-1:] >= (_MIN_VOCABULARY,)
+            is_large = op in _DROPOUT or op is aten.multinomial.default and args[0].shape[-1:] >= (_MIN_VOCABULARY,)
             is_repeated = bool(on_mesh) and self._dispatcher.is_generating
-            if (op in _DROPOUT or is_large or is_repeated) and self._dispatcher.has_mesh:
+            if (is_large and device is GPU or is_repeated) and self._dispatcher.has_mesh:
                 return self._on_runner(op, args, kwargs, device, is_on_mesh=bool(on_mesh))
             with drawing_on(device):
                 return self._on_client(op, args, kwargs, device, on_mesh) if on_mesh else op(*args, **kwargs)
@@ -68,6 +73,8 @@ class Draws:
         """Gives PyTorch's numbers to a call on the mesh, without a wait if they do not depend on its operands."""
         first, *rest = args
         packet = op.overloadpacket
+        if op is aten.bernoulli_.float:
+            return first.copy_(self._uploaded_mask(op(_host_like(first), *rest, **kwargs)))
         if (packet in _FILLS or packet in _LIKES) and len(on_mesh) == 1 and on_mesh[0] is first:
             options = {**kwargs, "device": CPU} if named(kwargs.get("device")) is GPU else kwargs
             drawn = op(_host_like(first), *rest, **options)
@@ -78,6 +85,20 @@ class Draws:
         if result is None:
             return self._dispatcher.run_on_client(op, args, kwargs, "its random numbers depend on its operands")
         return result
+
+    def _uploaded_mask(self, mask: Tensor) -> Tensor:
+        """Returns a tensor with a mask's zeros and ones. A large mask is packed here, and unpacked on the mesh."""
+        if mask.numel() < _MIN_PACKED:
+            return mask
+        # A padded last word would make the size a rounded quotient, and each length of a batch would need a graph.
+        bits = math.gcd(mask.numel(), _WORD_BITS)
+        flags = mask.bool().reshape(-1, bits).numpy()
+        if bits < _WORD_BITS:
+            flags = np.pad(flags, ((0, 0), (0, _WORD_BITS - bits)))
+        words = torch.tensor(np.packbits(flags, bitorder="little").view("<u2").astype(np.float32), device=CPU)
+        scales = torch.tensor([0.5**bit for bit in range(bits)], dtype=torch.float32, device=CPU)
+        shifted = self._dispatcher.move(words, CPU).view(-1, 1) * scales
+        return (shifted.floor() - (shifted * 0.5).floor() * 2).view(mask.shape)
 
 
 def _host_like(tensor: Tensor) -> Tensor:

@@ -13,9 +13,10 @@ from .._capture.environment import REPLACEMENTS, TRANSPARENT, without_dispatch
 from .._capture.scalars import LARGEST_EXACT_INTEGER
 from .._ops.aten import aten, tensors_in
 from .._ops.attention import attention, fits
+from .arrays import noting_source
 from .dispatcher import Dispatcher, can_move
-from .generators import generator_of
-from .memory import note_array, note_source
+from .generators import GPU_GENERATOR
+from .memory import note_array
 from .moves import Moves
 from .names import GPU, named
 from .placement import Placement
@@ -221,7 +222,7 @@ class Functions(TorchFunctionMode):
         if is_host_mask and not is_causal and fits(query, key, value, attn_mask, options.get("enable_gqa", False)):
             assert attn_mask is not None
             attn_mask, is_causal = self._simplified(attn_mask, (query.shape[-2], key.shape[-2]))
-        generator = generator_of(device_of(query))
+        generator = GPU_GENERATOR if device_of(query) is GPU else None
         result = attention(query, key, value, attn_mask, dropout_p, is_causal, generator=generator, **options)
         # PyTorch's own result has the query's order of axes in memory, and scripts call view on it.
         if query.dim() == 4 and query.stride(1) < query.stride(2):
