@@ -81,6 +81,24 @@ def aliases_from_before_the_move(device):
 
 
 @case
+def parameters_made_from_arrays(device):
+    def from_buffer(array):
+        return torch.frombuffer(array.data, dtype=torch.float32)
+
+    results = []
+    for make in (torch.Tensor, torch.FloatTensor, torch.ones(1).new, torch.from_dlpack, from_buffer):
+        before, after, model = np.ones((2, 6), np.float32), np.ones(2, np.float32), nn.Linear(3, 2)
+        model.weight = nn.Parameter(make(before[1]).view(2, 3))
+        model.to(device).bias.data = make(after).to(device)
+        for _ in range(2):
+            train(model)
+            before *= 0.5
+            after *= 0.5
+        results += [before, after, model.state_dict()]
+    return results, isinstance(torch.ones(1), torch.FloatTensor), torch.ones(1).type(torch.LongTensor).type()
+
+
+@case
 def assigned_data(device):
     model = trained(device)
     genome, table = torch.zeros(8, device=device), torch.ones(2, 4).to(device)

@@ -128,3 +128,12 @@ def whisper_with_lora():
 @pytest.mark.parametrize(("build", "beams"), [(bart, 1), (bart, 2), (whisper_with_lora, 1)])
 def test_evaluation_generates_the_local_tokens(build, beams, tmp_path):
     train_both(seq2seq, tmp_path, build, generation_num_beams=beams, label_smoothing_factor=0.1)
+
+
+def test_parameter_goes_on_sharing_an_array_from_before_the_attachment(tmp_path):
+    trainer = classifier(tmp_path)
+    array = np.zeros(trainer.model.classifier.bias.shape, np.float32)
+    trainer.model.classifier.bias = torch.nn.Parameter(torch.from_numpy(array))
+    idlemesh.attach(trainer, max_total=1)
+    trainer.train()
+    assert array.any() and array.tolist() == trainer.model.classifier.bias.tolist()

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import Tensor
@@ -113,11 +112,7 @@ class Functions(TorchFunctionMode):
         self._handlers.clear()
 
     def _from_array(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        tensor = self._moves.call(func, args, kwargs)
-        is_from_array = bool(args) and isinstance(args[0], np.ndarray) and type(tensor) is Tensor
-        if is_from_array and not tensor.untyped_storage().resizable():  # A copy could be resized.
-            note_source(tensor, args[0])
-        return tensor
+        return noting_source(self._moves.call(func, args, kwargs), *args, *kwargs.values())
 
     def _share_memory(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Brings a tensor of the CPU back for the other processes. One on the GPU is left alone, as by PyTorch."""

@@ -3,6 +3,7 @@
 import sys
 import weakref
 
+import numpy as np
 import torch
 
 from .._base.tree import Array
@@ -59,9 +60,12 @@ _OWN_REFERENCES = _count_references(torch.empty(1))
 
 def _is_reachable(source: "weakref.ref[Array]") -> bool:
     """Reports whether anything but a tensor's storage refers to the array that it was made from, or to its base."""
-    own = 2  # The storage or the array has one reference, and the argument of getrefcount is another.
-    has_base = getattr(source(), "base", None) is not None
-    return sys.getrefcount(source()) > own or has_base and sys.getrefcount(getattr(source(), "base", None)) > own
+    own = 2  # The storage or the next view has one reference, and the argument of getrefcount is another.
+    owners = [source(), getattr(source(), "base", None)]
+    while isinstance(owners[-1], memoryview) or isinstance(getattr(owners[-1], "base", None), (np.ndarray, memoryview)):
+        owners.append(getattr(owners[-1], "obj" if isinstance(owners[-1], memoryview) else "base"))
+    listed = 1  # A variable would not do, because Python may borrow its reference for a call.
+    return any(owners[i] is not None and sys.getrefcount(owners[i]) > own + listed for i in range(len(owners)))
 
 
 def have_same_bytes(a: torch.Tensor, b: torch.Tensor) -> bool:

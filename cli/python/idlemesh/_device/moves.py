@@ -10,6 +10,7 @@ from torch import Tensor
 from .._base.source import is_users
 from .._ops.aten import tensors_in
 from . import hosts
+from .arrays import noting_source
 from .dispatcher import Dispatcher
 from .names import CPU, CUDA, GPU, is_device, named
 from .staging import Creating
@@ -116,8 +117,8 @@ class Moves:
     def _new(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Handles the methods that make a tensor like another without PyTorch's dispatcher."""
         if kwargs.get("device") is not None or not isinstance(args[0], WrapperTensor):
-            return self.call(func, args, kwargs)
-        result = func(*args, **kwargs)
+            return noting_source(self.call(func, args, kwargs), *args[1:])
+        result = noting_source(func(*args, **kwargs), *args[1:])
         if type(result) is not Tensor or device_of(args[0]) is CPU:
             return result
         return with_device(result.data, GPU).requires_grad_(result.requires_grad)

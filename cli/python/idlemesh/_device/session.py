@@ -19,7 +19,7 @@ from .._capture.state import before_tracing
 from .._client.jobs import Quote
 from .._format.precision import Precision
 from .._remote.link import Link
-from . import comparison, hosts, loading
+from . import arrays, comparison, hosts, loading
 from .collector import Collector
 from .dispatcher import Dispatcher
 from .draws import Draws
@@ -27,7 +27,6 @@ from .executor import Executor
 from .functions import Functions
 from .generators import seed_gpu_from_cpu
 from .graphs import Graphs
-from .memory import note_source
 from .names import CPU, GPU, named
 from .operators import Operators
 from .outbox import Outbox
@@ -90,7 +89,7 @@ class Session:
         patch(torch.nn.Module, "cuda", functools.partial(self._move_module_to, GPU))
         patch(torch.nn.Module, "cpu", functools.partial(self._move_module_to, CPU))
         patch(torch.nn.Module, "share_memory", self._share_module)
-        patch(torch, "from_numpy", _from_numpy)
+        arrays.note_sources(self._undo)
         patch(torch.utils._device.DeviceContext, "__torch_function__", functools.partial(_with_default, functions))
         loading.keep_devices(self._undo)
         patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
@@ -214,14 +213,6 @@ class Session:
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if any(isinstance(x, DeviceTensor) for group in optimizer.param_groups for x in group["params"]):
             self._dispatcher.end_step()
-
-
-def _from_numpy(from_numpy: Any, array: Any) -> Any:
-    tensor = from_numpy(array)
-    with torch._C.DisableTorchFunction():
-        if type(tensor) is torch.Tensor:
-            note_source(tensor, array)
-    return tensor
 
 
 def _with_default(

@@ -45,6 +45,7 @@ class Driver:
 
     def open(self) -> None:
         """Opens a session, and patches the libraries so that the script takes the mesh for a local GPU."""
+        from .._device import arrays
         from .._device.session import Session
         from . import local_gpu
 
@@ -53,6 +54,8 @@ class Driver:
         attachment = self.attachment
         session = Session(self._link, attachment.precision, attachment.compare, attachment.dry_run)
         session.on_quote = self._report
+        if not attachment.is_script:
+            arrays.note_existing()
         session.open(self.is_child)
         self._session = session
         attachment._sessions.append(session.statistics)
