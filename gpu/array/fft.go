@@ -23,12 +23,14 @@ func (a *Array) IFFT(axis int) *Array {
 func (a *Array) RFFT(axis int) *Array {
 	return a.then(func() *Array {
 		a.requireReal()
-		n := a.shape()[a.axis(axis)]
-		spectrum := a.FFT(axis).Slice(axis, 0, n/2+1)
-		if kernel.IsSmooth(n) {
-			return spectrum
+		x, axis := a.signal(), a.axis(axis)
+		n := x.shape()[axis]
+		if x.Size() > 0 && isSmoothAndEven(n) {
+			re, im := lazy.TransformReal(x.re, axis)
+			return &Array{dtype: typeOf(complexKind, x.dtype.width()), re: re, im: im}
 		}
-		return Where(spectrum.isPaired(a.axis(axis), n), spectrum, spectrum.Real())
+		spectrum := x.transform(axis).Slice(axis, 0, n/2+1)
+		return Where(spectrum.isPaired(axis, n), spectrum, spectrum.Real())
 	})
 }
 
@@ -37,14 +39,20 @@ func (a *Array) RFFT(axis int) *Array {
 func (a *Array) IRFFT(axis, n int) *Array {
 	return a.then(func() *Array {
 		requirePoints(n)
-		// Each frequency also stands for its conjugate, so the result is twice the real part of the inverse. Zero and
-		// the Nyquist frequency are their own conjugates, and count once.
 		axis := a.axis(axis)
 		spectrum := a.signal().Slice(axis, 0, n/2+1)
+		if spectrum.Size() > 0 && isSmoothAndEven(n) {
+			z := spectrum.Pad(axis, 0, n/2+1-spectrum.shape()[axis]).as(typeOf(complexKind, spectrum.dtype.width()))
+			return newArray(z.dtype.part(), lazy.InvertReal(z.re, z.im, axis))
+		}
+		// Each frequency also stands for its conjugate, so the result is twice the real part of the inverse. Zero and
+		// the Nyquist frequency are their own conjugates, and count once.
 		spectrum = Where(spectrum.isPaired(axis, n), spectrum.Mul(2), spectrum.Real())
 		return spectrum.Pad(axis, 0, n-spectrum.shape()[axis]).inverse(axis).Real()
 	})
 }
+
+func isSmoothAndEven(n int) bool { return n%2 == 0 && kernel.IsSmooth(n) }
 
 // isPaired returns which frequencies of n real numbers are not their own conjugates.
 func (a *Array) isPaired(axis, n int) *Array { return a.positions(axis).Mul(2).Mod(n).NotEqual(0) }

@@ -24,8 +24,7 @@ func TestFFTOfAPureTone(t *testing.T) {
 	}
 }
 
-// A long real transform has its own algorithm, and a CPU gives it a few rows at a time. The lengths cover even and odd
-// radices in the first and the last stage.
+// The lengths cover the real transform with even and odd radices, and the lengths that are left to the complex one.
 func TestRealFFTEqualsTheDefinition(t *testing.T) {
 	lengths := []int{6000, 8192, 2 * 3 * 5 * 7 * 11 * 13, 19683, 2 * 19683, 2 * 127 * 127, 100_000, 1 << 18, 600_000}
 	for _, n := range lengths {

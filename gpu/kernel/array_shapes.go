@@ -217,12 +217,34 @@ func arrayFFT(c *Command, f *footprint) string {
 		return "N must be at most 2^12, and a product of 2, 3 and 5"
 	case c.Flags&Twiddle != 0 && u(c.N)*u(c.K) >= 1<<31:
 		return "N·K must be below 2^31"
+	case c.Flags&Twiddle != 0 && c.Flags&ToPairs != 0:
+		return "Twiddle excludes ToPairs"
 	}
 	n := prod(u(c.M), u(c.N), u(c.K), u(c.L))
 	part := typed(n, c.Dst.Type)
 	f.ops = [4]extent{part.written(), part, part.when(c.B.Buffer != 0), part.written()}
+	if c.Flags&FromPairs != 0 {
+		f.ops[1], f.ops[2] = typed(mul(2, n), c.Dst.Type), extent{}
+	}
+	if c.Flags&ToPairs != 0 {
+		f.ops[0], f.ops[3] = typed(mul(2, n), c.Dst.Type).written(), extent{}
+	}
 	f.flop = prod(5, n, uint64(bits.Len32(c.N)))
-	f.moved = mul(2, add(mul(3, part.size()), f.ops[2].size()))
+	f.moved = mul(2, sum(f.ops[0].size(), f.ops[1].size(), f.ops[2].size(), f.ops[3].size()))
+	return checkAlignment(c, f)
+}
+
+func arrayUntangle(c *Command, f *footprint) string {
+	if !c.Dst.Type.IsFloat() || c.N >= 1<<30 {
+		return "Dst must be F32 or F64, and N below 2^30"
+	}
+	frequencies := prod(u(c.M), u(c.N)+1, u(c.L))
+	from, to := typed(prod(u(c.M), u(c.N), u(c.L)), c.Dst.Type), typed(frequencies, c.Dst.Type)
+	if c.Flags&Inverse != 0 {
+		from, to = to, from
+	}
+	f.ops = [4]extent{to.written(), from, from, to.written()}
+	f.flop = mul(14, frequencies)
 	return checkAlignment(c, f)
 }
 

@@ -13,6 +13,7 @@ const (
 	ArrayGemm
 	ArrayCorrelate
 	ArrayFFT
+	ArrayUntangle
 	ArrayCholesky
 	ArraySolve
 	ArrayLU
@@ -67,6 +68,9 @@ const (
 	Positions    = 1 << 1 // ArraySort: Dst gets the positions of the elements
 	AfterEqual   = 1 << 0 // ArraySearch: equal elements count too
 	Twiddle      = 1 << 0 // ArrayFFT: the transform is the first step of a longer one
+	FromPairs    = 1 << 1 // ArrayFFT: A has both parts of each element
+	ToPairs      = 1 << 2 // ArrayFFT: Dst gets both parts of each element
+	Inverse      = 1 << 0 // ArrayUntangle: the input is the spectrum of real numbers
 	Upper        = 1 << 0 // ArraySolve: A is upper triangular
 	UnitDiagonal = 1 << 1 // ArraySolve: the diagonal of A counts as 1
 )
@@ -181,11 +185,17 @@ Cost: 2 FLOP for each term and each position in A, four times that in I64; each 
 		"MNK-", 0, 4, false, arrayCorrelate},
 	{ArrayFFT, "array_fft", "9", true, `Dst + i·C = the discrete Fourier transform along N of A + i·B [M,N,K,L], all F32 or all F64
 B is optional, and counts as +0. N is at most 2^12, and has no prime factors but 2, 3 and 5. With the flag Twiddle (0x1), element n at k is also multiplied by root(n·k, N·K), which must be below 2^31, and the results have the shape [M,K,N,L].
+With the flag FromPairs (0x2), A[M,N,K,2,L] has both parts, and there is no B. With ToPairs (0x4), which excludes Twiddle, Dst has both parts likewise, and there is no C.
 The passes are Stockham's. From n = N and s = 1, the radix r is the first of 4, 2, 3 and 5 that divides n. For p < n/r and q < s, a butterfly takes the elements x(k) = q + s·(p + k·n/r). Its result y(j), times root(p·j, n) unless j is 0, goes to q + s·(r·p + j). Then n becomes n/r, and s becomes s·r.
 With t(k) = x(k) + x(r-k) and u(k) = x(k) - x(r-k), radix 4 has y(0), y(2) = (x(0) + x(2)) ± t(1) and y(1), y(3) = (x(0) - x(2)) ∓ i·u(1). An odd radix has y(0) = x(0) + t(1) + t(2), and y(j), y(r-j) = a ± i·b. With root(j·k mod r, r) = c + i·d, a is the chain of c·t(k) from x(0), and b that of d·u(k) from the first product.
 The product (x + i·y)·(c + i·d) is fma(x, c, -(y·d)) + i·fma(x, d, y·c).
 Cost: 5·M·N·K·L·(bits of N) FLOP; each operand twice.`,
-		"MNKL", Twiddle, 0, false, arrayFFT},
+		"MNKL", Twiddle | FromPairs | ToPairs, 0, false, arrayFFT},
+	{ArrayUntangle, "array_untangle", "9", true, `Dst + i·C [M,N+1,L] = the spectrum of 2·N real numbers, from the transform Z = A + i·B [M,N,L] of their pairs, all F32 or all F64
+Element k is f·(s - i·t), with s = p + conj(q) and t = (p - conj(q))·root(k, 2·N) as in array_fft. Here p = Z[k mod N], q = Z[(N - k) mod N] and f = 1/2. N is below 2^30.
+With the flag Inverse (0x1), Z[M,N+1,L] is such a spectrum, and the transform of the result [M,N,L] is the pairs. Then p = Z[N - k], q = Z[k] and f = 1/(2·N), and for k = 0 their imaginary parts count as +0.
+Cost: 14·M·(N + 1)·L FLOP; each operand once.`,
+		"MN-L", Inverse, 0, false, arrayUntangle},
 	{ArrayCholesky, "array_cholesky", "9", true, `Dst[N,N] = the lower Cholesky factor of the lower triangle of A, in F64
 N is at most 64. With d the chain of -Dst[i,k]·Dst[j,k] over k < j from A[i,j], an element is sqrt(d) on the diagonal, d/Dst[j,j] below it, and +0 above it.
 Cost: N³ FLOP; each operand once.`,

@@ -23,7 +23,11 @@ func WithProgram(c kernel.Command, code []byte) kernel.Command {
 
 // Transform returns an ArrayFFT command with a complex input.
 func Transform(t kernel.DType, flags uint16, m, n, k, l uint32) kernel.Command {
-	return kernel.Command{Op: kernel.ArrayFFT, Flags: flags, Dst: OfType(t), B: Present, M: m, N: n, K: k, L: l}
+	c := kernel.Command{Op: kernel.ArrayFFT, Flags: flags, Dst: OfType(t), M: m, N: n, K: k, L: l}
+	if flags&kernel.FromPairs == 0 {
+		c.B = Present
+	}
+	return c
 }
 
 // Product returns an ArrayGemm command whose operands are row-major or transposed.
@@ -58,6 +62,10 @@ func arrayCommands() []kernel.Command {
 		kernel.Command{Op: kernel.ArrayCorrelate, Dst: OfType(f64), M: 1, N: 1, K: 2, Params: [10]uint32{5, 9, 2, 3}},
 		Transform(kernel.F32, 0, 16, 24, 1, 1), Transform(kernel.F32, kernel.Twiddle, 1, 10, 3, 1),
 		Transform(f64, 0, 8, 24, 1, 1), Transform(f64, kernel.Twiddle, 1, 10, 3, 1),
+		Transform(kernel.F32, kernel.FromPairs|kernel.ToPairs, 1, 2, 16, 1),
+		Transform(f64, kernel.FromPairs|kernel.ToPairs, 1, 2, 8, 1),
+		kernel.Command{Op: kernel.ArrayUntangle, M: 1, N: 20, L: 1},
+		kernel.Command{Op: kernel.ArrayUntangle, Flags: kernel.Inverse, Dst: OfType(f64), M: 1, N: 20, L: 1},
 		kernel.Command{Op: kernel.ArrayCholesky, N: 3}, kernel.Command{Op: kernel.ArraySolve, M: 1, N: 5, K: 3},
 		kernel.Command{Op: kernel.ArrayLU, N: 4, K: 19}, kernel.Command{Op: kernel.ArrayQR, M: 1, N: 3, K: 19},
 		kernel.Command{Op: kernel.ArrayJacobi, M: 1, Params: [10]uint32{kernel.JacobiTolerance: math.Float32bits(4)}},

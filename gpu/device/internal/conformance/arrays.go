@@ -224,6 +224,16 @@ func transformCommands() (all []kernel.Command) {
 		all = append(all, real, selftest.Transform(t, 0, 17, 90, 1, 1), selftest.Transform(t, 0, 1, 1024, 1, 1),
 			selftest.Transform(t, 0, 2, 16, 19, 1), selftest.Transform(t, kernel.Twiddle, 2, 12, 32, 1),
 			selftest.Transform(t, kernel.Twiddle, 2, 6, 5, 18), selftest.Transform(t, kernel.Twiddle, 3, 1, 2, 1))
+		for _, s := range [][3]uint32{{19, 1, 1}, {2, 35, 1}, {2, 3, 37}, {3, 7, 2}} {
+			for _, flags := range []uint16{kernel.FromPairs, kernel.FromPairs | kernel.Twiddle, kernel.ToPairs} {
+				all = append(all, selftest.Transform(t, flags, s[0], 18, s[1], s[2]))
+			}
+			for _, flags := range []uint16{0, kernel.Inverse} {
+				all = append(all, kernel.Command{
+					Op: kernel.ArrayUntangle, Flags: flags, Dst: selftest.OfType(t), M: s[0], N: s[1], L: s[2],
+				})
+			}
+		}
 	}
 	return all
 }

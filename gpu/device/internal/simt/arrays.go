@@ -37,6 +37,8 @@ func (p *Plan) array(name string) {
 		p.threads(name, m*n*uint64(height)*uint64(width))
 	case kernel.ArrayFFT:
 		p.arrayFFT()
+	case kernel.ArrayUntangle:
+		p.threads(name, m*(n+1)*l)
 	default: // A work-group has one block.
 		p.run(name, max(m, 1))
 	}
@@ -100,7 +102,7 @@ func (p *Plan) arrayDepth(name string) (depth, bool) {
 		return unsliced(2 * n), true
 	case "array_gather", "array_sort_keys", "array_sort", "array_fft_roots":
 		return unsliced(0), true
-	case "array_sort_merge", "array_search", "array_fft":
+	case "array_sort_merge", "array_search", "array_fft", "array_untangle":
 		return unsliced(32), true
 	case "array_scatter":
 		return unsliced(4 * uint64(q[1]-q[0])), true

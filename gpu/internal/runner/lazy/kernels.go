@@ -3,7 +3,6 @@ package lazy
 import (
 	"encoding/binary"
 
-	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/kernel"
 )
 
@@ -108,46 +107,4 @@ func (g *Graph) Random(distribution kernel.Function, seed, counter uint64, shape
 		}
 		return out
 	})
-}
-
-// Transform returns the discrete Fourier transform of re + i·im along an axis, whose length has no prime factor above
-// 5. The imaginary part may be nil.
-func Transform(re, im *Tensor, axis int) (_, _ *Tensor) {
-	shape := re.shape
-	outer, n, inner := array.Count(shape[:axis]), shape[axis], array.Count(shape[axis+1:])
-	for n > 1 || im == nil {
-		// This is the four-step algorithm. The first step of a long transform leaves shorter ones to do.
-		length := firstStep(n, outer*inner)
-		c := kernel.Command{Op: kernel.ArrayFFT, M: uint32(outer), N: uint32(length), K: uint32(n / length), L: uint32(inner)}
-		if length < n {
-			c.Flags = kernel.Twiddle
-		}
-		c.C.Type = re.dtype
-		inputs := []*Tensor{re, im}
-		if im == nil {
-			inputs = inputs[:1]
-		}
-		both := Call{c, append([]int{2}, shape...), re.len}.On(re.dtype, inputs...)
-		re, im = both.SliceAs(shape, 0, Stride{0, 1, 1}), both.SliceAs(shape, 0, Stride{1, 1, 1})
-		n, inner = n/length, inner*length
-	}
-	return re, im
-}
-
-// firstStep returns the length that one command takes of so many transforms of length n. A CPU needs enough transforms
-// to fill its vectors, and short ones to stay in its cache.
-func firstStep(n, transforms int) int {
-	const shortest, longest, vector = 32, 1024, 8
-	if n <= shortest || n <= longest && transforms >= vector {
-		return n
-	}
-	for length := 2; ; length++ {
-		reach := length * length
-		if n > longest*longest {
-			reach *= length
-		}
-		if reach >= n && n%length == 0 {
-			return length
-		}
-	}
 }

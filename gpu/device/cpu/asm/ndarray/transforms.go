@@ -63,6 +63,8 @@ func (g generator) transforms(p precision) {
 	})
 	finish()
 	p.transpose()
+	p.movePairs()
+	p.untangle()
 }
 
 // A stride addresses up to five rows that are equally far apart.
@@ -186,6 +188,80 @@ func (p precision) transpose() {
 		}
 		LEAQ(out.row(Mem{Base: to}, side), to)
 		ADDQ(Imm(16), from)
+	})
+	finish()
+}
+
+// movePairs emits split and merge.
+func (p precision) movePairs() {
+	exchangeMiddle := func(x vec) vec { return result(VPERMPD, Imm(0b11_01_10_00), x) }
+	low, high := VUNPCKLPD, VUNPCKHPD
+	even, odd := instruction(low), instruction(high)
+	if p.size == 4 {
+		low, high = VUNPCKLPS, VUNPCKHPS
+		even = func(o ...Op) { VSHUFPS(Imm(0b10_00_10_00), o[0], o[1], o[2]) }
+		odd = func(o ...Op) { VSHUFPS(Imm(0b11_01_11_01), o[0], o[1], o[2]) }
+	}
+	emit := func(name string, move func(inTile, inPairs Mem)) {
+		function(name+p.name, "func(n int, tile, pairs *byte, step int)")
+		tile, pairs, step := parameter("tile"), parameter("pairs"), parameter("step")
+		countDown("element", parameter("n"), 1, func() {
+			for offset := 0; offset < line; offset += 32 {
+				move(Mem{Base: tile, Disp: offset}, Mem{Base: pairs, Disp: 2 * offset})
+			}
+			ADDQ(U32(elementSize), tile)
+			ADDQ(step, pairs)
+		})
+		finish()
+	}
+	emit("split", func(inTile, inPairs Mem) {
+		x, y := load(inPairs), load(inPairs.Offset(32))
+		complexVec{exchangeMiddle(result(even, y, x)), exchangeMiddle(result(odd, y, x))}.store(inTile)
+	})
+	emit("merge", func(inTile, inPairs Mem) {
+		z := loadComplex(inTile)
+		re, im := exchangeMiddle(z.re), exchangeMiddle(z.im)
+		VMOVUPS(result(low, im, re), inPairs)
+		VMOVUPS(result(high, im, re), inPairs.Offset(32))
+	})
+}
+
+// untangle follows computeOne in untangle.go. It reads its arguments in the order of their fields.
+func (p precision) untangle() {
+	function("untangle"+p.name, "func(arguments *[15]int)")
+	next := Mem{Base: parameter("arguments"), Disp: -8}
+	word := func() reg.Register {
+		r := GP64()
+		next = next.Offset(8)
+		MOVQ(next, r)
+		return r
+	}
+	type stream struct {
+		re, im, step reg.Register
+		order        vec
+	}
+	vectors, re, im := word(), word(), word()
+	var inputs [2]stream
+	for i := range inputs {
+		inputs[i] = stream{word(), word(), word(), load(Mem{Base: word()})}
+	}
+	roots, factor := stream{word(), word(), word(), nil}, load(Mem{Base: word()})
+	read := func(s stream) complexVec {
+		z := complexVec{load(Mem{Base: s.re}), load(Mem{Base: s.im})}
+		ADDQ(s.step, s.re)
+		ADDQ(s.step, s.im)
+		if s.order == nil {
+			return z
+		}
+		return complexVec{result(VPERMPS, z.re, s.order), result(VPERMPS, z.im, s.order)}
+	}
+	countDown("vector", vectors, 1, func() {
+		sum, difference := p.sumAndDifference(read(inputs[0]), read(inputs[1]))
+		t := p.times(complexVec{difference.re, sum.im}, read(roots))
+		VMOVUPS(p.canonical(result(p.mul, factor, result(p.add, t.im, sum.re))), Mem{Base: re})
+		VMOVUPS(p.canonical(result(p.mul, factor, result(p.sub, t.re, difference.im))), Mem{Base: im})
+		ADDQ(Imm(32), re)
+		ADDQ(Imm(32), im)
 	})
 	finish()
 }

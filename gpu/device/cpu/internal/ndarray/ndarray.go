@@ -65,6 +65,8 @@ func (r *Runner) Run(c *kernel.Command, dst, a, b, d []byte) {
 		r.correlate()
 	case kernel.ArrayFFT:
 		r.fft()
+	case kernel.ArrayUntangle:
+		r.untangle()
 	case kernel.ArrayCholesky:
 		r.cholesky()
 	case kernel.ArraySolve:
@@ -98,9 +100,10 @@ func (r *Runner) inRanges(n, cost int, do func(w *worker, lo, hi int)) {
 // A worker holds one thread's registers and buffers.
 type worker struct {
 	*primitives
-	host      Host
-	arguments arguments
-	memory    []byte
+	host       Host
+	arguments  arguments
+	untangling untangling
+	memory     []byte
 	// buffers hold packed matrices, tiles and keys.
 	buffers [4][]byte
 }
@@ -121,7 +124,7 @@ func (r *Runner) getWorker() *worker {
 const maxKeptBuffer = 32 << 20
 
 func (r *Runner) putWorker(w *worker) {
-	w.host, w.arguments = nil, arguments{}
+	w.host, w.arguments, w.untangling = nil, arguments{}, untangling{}
 	for i, b := range w.buffers {
 		if len(b) > maxKeptBuffer {
 			w.buffers[i] = nil

@@ -38,7 +38,7 @@ type rootCache struct {
 }
 
 // A rootKey names the twiddle factors between two steps of lengths n and k. If k is zero, it names those of the passes
-// of length n.
+// of length n, and if k is -1, those of halfCircle.
 type rootKey struct {
 	dtype kernel.DType
 	n, k  int
@@ -54,6 +54,9 @@ func (c *rootCache) find(key rootKey) []byte {
 func (c *rootCache) add(key rootKey, table []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if len(table) > maxCachedBytes {
+		return
+	}
 	if c.tables == nil || c.size+len(table) > maxCachedBytes {
 		c.tables, c.size = map[rootKey][]byte{}, 0
 	}
@@ -86,4 +89,19 @@ func passRoots[T float](c *rootCache, t kernel.DType, n int) []T {
 	}
 	c.add(key, bytesOf(table))
 	return table
+}
+
+// halfCircle returns the real and the imaginary parts of root(k, 2·n) for k up to n.
+func halfCircle[T float](c *rootCache, t kernel.DType, n int) [2][]T {
+	key := rootKey{t, n, -1}
+	table := as[T](c.find(key))
+	if len(table) == 0 {
+		table = make([]T, 2*(n+1))
+		for k := range n + 1 {
+			re, im := root(k, 2*n)
+			table[k], table[n+1+k] = T(re), T(im)
+		}
+		c.add(key, bytesOf(table))
+	}
+	return [2][]T{table[:n+1], table[n+1:]}
 }

@@ -56,6 +56,15 @@ func rotateF32(n int, tile *byte, roots *byte)
 func transposeF32(groups int, to *byte, toLead int, from *byte, fromLead int)
 
 //go:noescape
+func splitF32(n int, tile *byte, pairs *byte, step int)
+
+//go:noescape
+func mergeF32(n int, tile *byte, pairs *byte, step int)
+
+//go:noescape
+func untangleF32(arguments *[15]int)
+
+//go:noescape
 func addF64(arguments *[9]int)
 
 //go:noescape
@@ -105,6 +114,15 @@ func rotateF64(n int, tile *byte, roots *byte)
 
 //go:noescape
 func transposeF64(groups int, to *byte, toLead int, from *byte, fromLead int)
+
+//go:noescape
+func splitF64(n int, tile *byte, pairs *byte, step int)
+
+//go:noescape
+func mergeF64(n int, tile *byte, pairs *byte, step int)
+
+//go:noescape
+func untangleF64(arguments *[15]int)
 
 //go:noescape
 func addI32(arguments *[9]int)

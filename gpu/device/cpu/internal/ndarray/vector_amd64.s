@@ -981,6 +981,135 @@ group:
 	VZEROUPPER
 	RET
 
+// func splitF32(n int, tile *byte, pairs *byte, step int)
+// Requires: AVX, AVX2
+TEXT ·splitF32(SB), NOSPLIT, $0-32
+	MOVQ tile+8(FP), AX
+	MOVQ pairs+16(FP), CX
+	MOVQ step+24(FP), DX
+	MOVQ n+0(FP), BX
+
+element:
+	VMOVUPS (CX), Y0
+	VMOVUPS 32(CX), Y1
+	VSHUFPS $0x88, Y1, Y0, Y2
+	VPERMPD $0xd8, Y2, Y2
+	VSHUFPS $0xdd, Y1, Y0, Y0
+	VPERMPD $0xd8, Y0, Y0
+	VMOVUPS Y2, (AX)
+	VMOVUPS Y0, 64(AX)
+	VMOVUPS 64(CX), Y0
+	VMOVUPS 96(CX), Y1
+	VSHUFPS $0x88, Y1, Y0, Y2
+	VPERMPD $0xd8, Y2, Y2
+	VSHUFPS $0xdd, Y1, Y0, Y0
+	VPERMPD $0xd8, Y0, Y0
+	VMOVUPS Y2, 32(AX)
+	VMOVUPS Y0, 96(AX)
+	ADDQ    $0x00000080, AX
+	ADDQ    DX, CX
+	SUBQ    $0x01, BX
+	JG      element
+	VZEROUPPER
+	RET
+
+// func mergeF32(n int, tile *byte, pairs *byte, step int)
+// Requires: AVX, AVX2
+TEXT ·mergeF32(SB), NOSPLIT, $0-32
+	MOVQ tile+8(FP), AX
+	MOVQ pairs+16(FP), CX
+	MOVQ step+24(FP), DX
+	MOVQ n+0(FP), BX
+
+element:
+	VMOVUPS   (AX), Y0
+	VMOVUPS   64(AX), Y1
+	VPERMPD   $0xd8, Y0, Y0
+	VPERMPD   $0xd8, Y1, Y1
+	VUNPCKLPS Y1, Y0, Y2
+	VMOVUPS   Y2, (CX)
+	VUNPCKHPS Y1, Y0, Y0
+	VMOVUPS   Y0, 32(CX)
+	VMOVUPS   32(AX), Y0
+	VMOVUPS   96(AX), Y1
+	VPERMPD   $0xd8, Y0, Y0
+	VPERMPD   $0xd8, Y1, Y1
+	VUNPCKLPS Y1, Y0, Y2
+	VMOVUPS   Y2, 64(CX)
+	VUNPCKHPS Y1, Y0, Y0
+	VMOVUPS   Y0, 96(CX)
+	ADDQ      $0x00000080, AX
+	ADDQ      DX, CX
+	SUBQ      $0x01, BX
+	JG        element
+	VZEROUPPER
+	RET
+
+// func untangleF32(arguments *[15]int)
+// Requires: AVX, AVX2, FMA3
+TEXT ·untangleF32(SB), NOSPLIT, $0-8
+	MOVQ    arguments+0(FP), AX
+	MOVQ    (AX), CX
+	MOVQ    8(AX), DX
+	MOVQ    16(AX), BX
+	MOVQ    24(AX), SI
+	MOVQ    32(AX), DI
+	MOVQ    40(AX), R8
+	MOVQ    48(AX), R9
+	VMOVUPS (R9), Y0
+	MOVQ    56(AX), R9
+	MOVQ    64(AX), R10
+	MOVQ    72(AX), R11
+	MOVQ    80(AX), R12
+	VMOVUPS (R12), Y1
+	MOVQ    88(AX), R12
+	MOVQ    96(AX), R13
+	MOVQ    104(AX), R14
+	MOVQ    112(AX), AX
+	VMOVUPS (AX), Y2
+
+vector:
+	VMOVUPS     (SI), Y3
+	VMOVUPS     (DI), Y4
+	ADDQ        R8, SI
+	ADDQ        R8, DI
+	VPERMPS     Y3, Y0, Y3
+	VPERMPS     Y4, Y0, Y4
+	VMOVUPS     (R9), Y5
+	VMOVUPS     (R10), Y6
+	ADDQ        R11, R9
+	ADDQ        R11, R10
+	VPERMPS     Y5, Y1, Y5
+	VPERMPS     Y6, Y1, Y6
+	VADDPS      Y5, Y3, Y7
+	VSUBPS      Y5, Y3, Y3
+	VADDPS      Y6, Y4, Y5
+	VSUBPS      Y6, Y4, Y4
+	VMOVUPS     (R12), Y6
+	VMOVUPS     (R13), Y8
+	ADDQ        R14, R12
+	ADDQ        R14, R13
+	VMULPS      Y8, Y5, Y9
+	VMULPS      Y6, Y5, Y5
+	VFMSUB231PS Y6, Y3, Y9
+	VFMADD231PS Y8, Y3, Y5
+	VADDPS      Y5, Y7, Y3
+	VMULPS      Y2, Y3, Y3
+	VCMPPS      $0x03, Y3, Y3, Y5
+	VBLENDVPS   Y5, repeated7fc000007fc00000<>+0(SB), Y3, Y3
+	VMOVUPS     Y3, (DX)
+	VSUBPS      Y9, Y4, Y3
+	VMULPS      Y2, Y3, Y3
+	VCMPPS      $0x03, Y3, Y3, Y4
+	VBLENDVPS   Y4, repeated7fc000007fc00000<>+0(SB), Y3, Y3
+	VMOVUPS     Y3, (BX)
+	ADDQ        $0x20, DX
+	ADDQ        $0x20, BX
+	SUBQ        $0x01, CX
+	JG          vector
+	VZEROUPPER
+	RET
+
 // func addF64(arguments *[9]int)
 // Requires: AVX
 TEXT ·addF64(SB), NOSPLIT, $0-8
@@ -2053,6 +2182,135 @@ group:
 	ADDQ        $0x10, CX
 	SUBQ        $0x01, DI
 	JG          group
+	VZEROUPPER
+	RET
+
+// func splitF64(n int, tile *byte, pairs *byte, step int)
+// Requires: AVX, AVX2
+TEXT ·splitF64(SB), NOSPLIT, $0-32
+	MOVQ tile+8(FP), AX
+	MOVQ pairs+16(FP), CX
+	MOVQ step+24(FP), DX
+	MOVQ n+0(FP), BX
+
+element:
+	VMOVUPS   (CX), Y0
+	VMOVUPS   32(CX), Y1
+	VUNPCKLPD Y1, Y0, Y2
+	VPERMPD   $0xd8, Y2, Y2
+	VUNPCKHPD Y1, Y0, Y0
+	VPERMPD   $0xd8, Y0, Y0
+	VMOVUPS   Y2, (AX)
+	VMOVUPS   Y0, 64(AX)
+	VMOVUPS   64(CX), Y0
+	VMOVUPS   96(CX), Y1
+	VUNPCKLPD Y1, Y0, Y2
+	VPERMPD   $0xd8, Y2, Y2
+	VUNPCKHPD Y1, Y0, Y0
+	VPERMPD   $0xd8, Y0, Y0
+	VMOVUPS   Y2, 32(AX)
+	VMOVUPS   Y0, 96(AX)
+	ADDQ      $0x00000080, AX
+	ADDQ      DX, CX
+	SUBQ      $0x01, BX
+	JG        element
+	VZEROUPPER
+	RET
+
+// func mergeF64(n int, tile *byte, pairs *byte, step int)
+// Requires: AVX, AVX2
+TEXT ·mergeF64(SB), NOSPLIT, $0-32
+	MOVQ tile+8(FP), AX
+	MOVQ pairs+16(FP), CX
+	MOVQ step+24(FP), DX
+	MOVQ n+0(FP), BX
+
+element:
+	VMOVUPS   (AX), Y0
+	VMOVUPS   64(AX), Y1
+	VPERMPD   $0xd8, Y0, Y0
+	VPERMPD   $0xd8, Y1, Y1
+	VUNPCKLPD Y1, Y0, Y2
+	VMOVUPS   Y2, (CX)
+	VUNPCKHPD Y1, Y0, Y0
+	VMOVUPS   Y0, 32(CX)
+	VMOVUPS   32(AX), Y0
+	VMOVUPS   96(AX), Y1
+	VPERMPD   $0xd8, Y0, Y0
+	VPERMPD   $0xd8, Y1, Y1
+	VUNPCKLPD Y1, Y0, Y2
+	VMOVUPS   Y2, 64(CX)
+	VUNPCKHPD Y1, Y0, Y0
+	VMOVUPS   Y0, 96(CX)
+	ADDQ      $0x00000080, AX
+	ADDQ      DX, CX
+	SUBQ      $0x01, BX
+	JG        element
+	VZEROUPPER
+	RET
+
+// func untangleF64(arguments *[15]int)
+// Requires: AVX, AVX2, FMA3
+TEXT ·untangleF64(SB), NOSPLIT, $0-8
+	MOVQ    arguments+0(FP), AX
+	MOVQ    (AX), CX
+	MOVQ    8(AX), DX
+	MOVQ    16(AX), BX
+	MOVQ    24(AX), SI
+	MOVQ    32(AX), DI
+	MOVQ    40(AX), R8
+	MOVQ    48(AX), R9
+	VMOVUPS (R9), Y0
+	MOVQ    56(AX), R9
+	MOVQ    64(AX), R10
+	MOVQ    72(AX), R11
+	MOVQ    80(AX), R12
+	VMOVUPS (R12), Y1
+	MOVQ    88(AX), R12
+	MOVQ    96(AX), R13
+	MOVQ    104(AX), R14
+	MOVQ    112(AX), AX
+	VMOVUPS (AX), Y2
+
+vector:
+	VMOVUPS     (SI), Y3
+	VMOVUPS     (DI), Y4
+	ADDQ        R8, SI
+	ADDQ        R8, DI
+	VPERMPS     Y3, Y0, Y3
+	VPERMPS     Y4, Y0, Y4
+	VMOVUPS     (R9), Y5
+	VMOVUPS     (R10), Y6
+	ADDQ        R11, R9
+	ADDQ        R11, R10
+	VPERMPS     Y5, Y1, Y5
+	VPERMPS     Y6, Y1, Y6
+	VADDPD      Y5, Y3, Y7
+	VSUBPD      Y5, Y3, Y3
+	VADDPD      Y6, Y4, Y5
+	VSUBPD      Y6, Y4, Y4
+	VMOVUPS     (R12), Y6
+	VMOVUPS     (R13), Y8
+	ADDQ        R14, R12
+	ADDQ        R14, R13
+	VMULPD      Y8, Y5, Y9
+	VMULPD      Y6, Y5, Y5
+	VFMSUB231PD Y6, Y3, Y9
+	VFMADD231PD Y8, Y3, Y5
+	VADDPD      Y5, Y7, Y3
+	VMULPD      Y2, Y3, Y3
+	VCMPPD      $0x03, Y3, Y3, Y5
+	VBLENDVPD   Y5, repeated7ff8000000000000<>+0(SB), Y3, Y3
+	VMOVUPS     Y3, (DX)
+	VSUBPD      Y9, Y4, Y3
+	VMULPD      Y2, Y3, Y3
+	VCMPPD      $0x03, Y3, Y3, Y4
+	VBLENDVPD   Y4, repeated7ff8000000000000<>+0(SB), Y3, Y3
+	VMOVUPS     Y3, (BX)
+	ADDQ        $0x20, DX
+	ADDQ        $0x20, BX
+	SUBQ        $0x01, CX
+	JG          vector
 	VZEROUPPER
 	RET
 

@@ -1,7 +1,10 @@
 // This file has array_fft. Scratch memory holds root(j, N) for each j as two doubles, and then two sides with the
 // elements between the passes.
 
-enum { TWIDDLE = 1 };
+enum { TWIDDLE = 1, FROM_PAIRS = 2, TO_PAIRS = 4, INVERSE = 1 };
+
+// in_pairs returns where the real part of an element lies among pairs. Its imaginary part follows after L elements.
+INLINE size_t in_pairs(const call *x, size_t at) { return 2 * at - at % x->l; }
 
 KERNEL(array_fft_roots) {
   size_t j = thread_id(&x);
@@ -25,4 +28,9 @@ KERNEL(array_fft_roots) {
 KERNEL(array_fft) {
   if (x.dst == F32) fft_pass32(dst, a, b, c, scratch, &x);
   else fft_pass64((global double *)dst, (global const double *)a, (global const double *)b, (global double *)c, scratch, &x);
+}
+
+KERNEL(array_untangle) {
+  if (x.dst == F32) untangle32(dst, a, b, c, &x);
+  else untangle64((global double *)dst, (global const double *)a, (global const double *)b, (global double *)c, &x);
 }

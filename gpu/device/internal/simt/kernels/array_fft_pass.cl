@@ -1,4 +1,5 @@
-// This file has one pass of array_fft. It is included once for each width, and undefines the macros that give that.
+// This file has one pass of array_fft, and array_untangle. It is included once for each width, and undefines the macros
+// that give that.
 
 INLINE real2 of_width(times)(real2 x, real2 y) {
   return (real2)(fma(x.x, y.x, -(x.y * y.y)), fma(x.x, y.y, x.y * y.x));
@@ -52,7 +53,10 @@ INLINE void of_width(fft_pass)(global real *re, global const real *a, global con
 #pragma unroll
   for (uint k = 0; k < 5; k++) {
     size_t element = index + k * part, at = first + element * inner + number % inner;
-    v[k] = k >= radix ? (real2)(0) : s > 1 ? from[element * step] : (real2)(a[at], x->q[5] ? b[at] : 0);
+    if (k >= radix) v[k] = (real2)(0);
+    else if (s > 1) v[k] = from[element * step];
+    else if (x->flags & FROM_PAIRS) v[k] = (real2)(a[in_pairs(x, at)], a[in_pairs(x, at) + x->l]);
+    else v[k] = (real2)(a[at], x->q[5] ? b[at] : 0);
   }
   of_width(butterfly)(v, radix, roots, part);
 #pragma unroll
@@ -69,8 +73,25 @@ INLINE void of_width(fft_pass)(global real *re, global const real *a, global con
       y = of_width(times)(y, narrow_root(root(element * k, (size_t)x->n * x->k)));
       at = first + (k * x->n + element) * x->l + number % x->l;
     }
-    re[at] = canon_real(y.x), im[at] = canon_real(y.y);
+    if (x->flags & TO_PAIRS) re[in_pairs(x, at)] = canon_real(y.x), re[in_pairs(x, at) + x->l] = canon_real(y.y);
+    else re[at] = canon_real(y.x), im[at] = canon_real(y.y);
   }
+}
+
+// untangle has one thread for each result.
+INLINE void of_width(untangle)(global real *re, global const real *a, global const real *b, global real *im, const call *x) {
+  uint n = x->n, is_inverse = x->flags & INVERSE, results = n + 1 - is_inverse;
+  size_t i = thread_id(x), row = i / x->l / results;
+  if (row >= x->m) return;
+  uint k = i / x->l % results;
+  size_t first = row * (n + is_inverse) * x->l + i % x->l;
+  size_t at_p = first + (size_t)(is_inverse ? n - k : k % n) * x->l;
+  size_t at_q = first + (size_t)(is_inverse ? k : (n - k) % n) * x->l;
+  real2 p = (real2)(a[at_p], b[at_p]), q = (real2)(a[at_q], b[at_q]);
+  if (is_inverse && k == 0) p.y = q.y = 0;
+  real2 t = of_width(times)((real2)(p.x - q.x, p.y + q.y), narrow_root(root(k, 2 * (long)n)));
+  real factor = is_inverse ? 0.5 / n : 0.5;
+  re[i] = canon_real(factor * ((p.x + q.x) + t.y)), im[i] = canon_real(factor * ((p.y - q.y) - t.x));
 }
 
 #undef real
