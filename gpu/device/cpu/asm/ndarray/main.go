@@ -21,6 +21,7 @@ func main() {
 	g.conversions()
 	g.doublePrimitives()
 	g.multiplyTile()
+	copyLines()
 	Generate()
 }
 

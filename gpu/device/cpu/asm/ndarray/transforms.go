@@ -164,9 +164,10 @@ func (p precision) butterfly(radix int, roots Mem, get func(k int) complexVec, p
 
 // transpose loads 16 bytes of each of two rows into one vector, so that no shuffle crosses its halves.
 func (p precision) transpose() {
-	function("transpose"+p.name, "func(groups int, to *byte, toLead int, from *byte, fromLead int)")
+	function("transpose"+p.name, "func(groups int, to *byte, toLead, toStep int, from *byte, fromLead, fromStep int)")
 	to, from, side := parameter("to"), parameter("from"), 16/p.size
 	out, in, upper := newStride(parameter("toLead")), newStride(parameter("fromLead")), GP64()
+	toStep, fromStep := parameter("toStep"), parameter("fromStep")
 	countDown("group", parameter("groups"), 1, func() {
 		LEAQ(in.row(Mem{Base: from}, side), upper)
 		var v []vec
@@ -186,8 +187,8 @@ func (p precision) transpose() {
 			VMOVUPS(result(VUNPCKLPD, v[i+1], v[i]), out.row(Mem{Base: to}, i))
 			VMOVUPS(result(VUNPCKHPD, v[i+1], v[i]), out.row(Mem{Base: to}, i+1))
 		}
-		LEAQ(out.row(Mem{Base: to}, side), to)
-		ADDQ(Imm(16), from)
+		ADDQ(toStep, to)
+		ADDQ(fromStep, from)
 	})
 	finish()
 }
@@ -262,6 +263,22 @@ func (p precision) untangle() {
 		VMOVUPS(p.canonical(result(p.mul, factor, result(p.sub, t.re, difference.im))), Mem{Base: im})
 		ADDQ(Imm(32), re)
 		ADDQ(Imm(32), im)
+	})
+	finish()
+}
+
+// copyLines also asks for the lines after those that it copies, because the next tile needs them.
+func copyLines() {
+	function("copyLinesAVX", "func(n int, to *byte, toStep int, from *byte, fromStep int)")
+	to, from := Mem{Base: parameter("to")}, Mem{Base: parameter("from")}
+	toStep, fromStep := parameter("toStep"), parameter("fromStep")
+	countDown("line", parameter("n"), 1, func() {
+		PREFETCHT1(from.Offset(line))
+		PREFETCHT1(to.Offset(line))
+		VMOVUPS(load(from), to)
+		VMOVUPS(load(from.Offset(32)), to.Offset(32))
+		ADDQ(toStep, to.Base)
+		ADDQ(fromStep, from.Base)
 	})
 	finish()
 }

@@ -13,9 +13,11 @@ type transformPrimitives struct {
 	pass [6]func(m, s int, x, y, roots *byte)
 	// rotate multiplies n elements of a tile by those of another.
 	rotate func(n int, tile, roots *byte)
-	// transpose reads so many groups of 16 bytes from each of 32 bytes' worth of rows, and writes them as columns. The
-	// distances between rows are in bytes.
-	transpose func(groups int, to *byte, toLead int, from *byte, fromLead int)
+	// transpose moves so many groups, which are a step apart. A group has 16 bytes in each of 32 bytes' worth of rows,
+	// and is written as columns. The steps and the distances between rows are in bytes.
+	transpose func(groups int, to *byte, toLead, toStep int, from *byte, fromLead, fromStep int)
+	// copyLines copies n cache lines.
+	copyLines func(n int, to *byte, toStep int, from *byte, fromStep int)
 	// split fills n elements of a tile from runs of pairs that are step bytes apart, and merge does the opposite.
 	split, merge func(n int, tile, pairs *byte, step int)
 	// untangle gets the words of an untangling. It is nil if there is no assembly.
@@ -141,7 +143,9 @@ func twiddlesOf[T float](room, table []line, first, k, l int) []line {
 }
 
 func plainTransforms[T float]() transformPrimitives {
-	p := transformPrimitives{rotate: rotate[T], transpose: transpose[T], split: split[T], merge: merge[T]}
+	p := transformPrimitives{
+		rotate: rotate[T], transpose: transpose[T], copyLines: copyLines, split: split[T], merge: merge[T],
+	}
 	for radix := 2; radix < len(p.pass); radix++ {
 		p.pass[radix] = func(m, s int, x, y, roots *byte) { pass[T](radix, m, s, x, y, roots) }
 	}

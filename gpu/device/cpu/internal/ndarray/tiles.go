@@ -36,7 +36,7 @@ func moveParts[T float](
 		case len(data) == 0:
 			continue
 		case isAdjacent:
-			moveLines(d, tile[part:], bytesOf(data[starts[0]:]), at.step*sizeOf[T](), n)
+			moveLines(d, p, tile[part:], bytesOf(data[starts[0]:]), at.step*sizeOf[T](), n)
 			continue
 		case isFull && at.step == 1:
 			done = moveRows(d, p, elements, data[starts[0]:], n, 2)
@@ -53,14 +53,17 @@ func moveParts[T float](
 }
 
 // moveLines copies one part of n elements, whose lanes are adjacent in memory too.
-func moveLines(d direction, tile []line, data []byte, step, n int) {
+func moveLines(d direction, p *transformPrimitives, tile []line, data []byte, step, n int) {
+	if d == gathering {
+		p.copyLines(n, &tile[0][0], 2*cacheLine, &data[0], step)
+	} else {
+		p.copyLines(n, &data[0], step, &tile[0][0], 2*cacheLine)
+	}
+}
+
+func copyLines(n int, to *byte, toStep int, from *byte, fromStep int) {
 	for i := range n {
-		inMemory := (*line)(data[i*step:])
-		if d == gathering {
-			tile[2*i] = *inMemory
-		} else {
-			*inMemory = tile[2*i]
-		}
+		*(*line)(unsafe.Add(unsafe.Pointer(to), i*toStep)) = *(*line)(unsafe.Add(unsafe.Pointer(from), i*fromStep))
 	}
 }
 
@@ -68,23 +71,31 @@ func moveLines(d direction, tile []line, data []byte, step, n int) {
 // copied, which are all but a few at the end.
 func moveRows[T float](d direction, p *transformPrimitives, tile, rows []T, n, linesApart int) (done int) {
 	size, tileLead := sizeOf[T](), linesApart*cacheLine
-	side, width := 32/size, cacheLine/size
+	side, width := vectorBytes/size, cacheLine/size
 	done = n / side * side
-	for lane := 0; d == gathering && lane < width && done > 0; lane += side {
-		p.transpose(done*size/16, &bytesOf(tile[lane:])[0], tileLead, &bytesOf(rows[lane*n:])[0], n*size)
+	if done == 0 {
+		return 0
 	}
-	for i := 0; d == scattering && i < done; i += side {
-		p.transpose(cacheLine/16, &bytesOf(rows[i:])[0], n*size, &bytesOf(tile[linesApart*i*width:])[0], tileLead)
+	// Only a few rows are in use at a time, because rows whose length is a power of two share their cache sets.
+	for lane := 0; d == gathering && lane < width; lane += side {
+		inTile, inRows := &bytesOf(tile[lane:])[0], &bytesOf(rows[lane*n:])[0]
+		p.transpose(2*done/side, inTile, tileLead, side/2*tileLead, inRows, n*size, vectorBytes/2)
+	}
+	for lane := 0; d == scattering && lane < width; lane += side / 2 {
+		inTile, inRows := &bytesOf(tile[lane:])[0], &bytesOf(rows[lane*n:])[0]
+		p.transpose(done/side, inRows, n*size, vectorBytes, inTile, tileLead, side*tileLead)
 	}
 	return done
 }
 
-func transpose[T float](groups int, to *byte, toLead int, from *byte, fromLead int) {
+func transpose[T float](groups int, to *byte, toLead, toStep int, from *byte, fromLead, fromStep int) {
 	size := sizeOf[T]()
-	for row := range 32 / size {
-		for column := range groups * 16 / size {
-			source := unsafe.Add(unsafe.Pointer(from), row*fromLead+column*size)
-			*(*T)(unsafe.Add(unsafe.Pointer(to), column*toLead+row*size)) = *(*T)(source)
+	for group := range groups {
+		for row := range vectorBytes / size {
+			for column := range vectorBytes / 2 / size {
+				source := unsafe.Add(unsafe.Pointer(from), group*fromStep+row*fromLead+column*size)
+				*(*T)(unsafe.Add(unsafe.Pointer(to), group*toStep+column*toLead+row*size)) = *(*T)(source)
+			}
 		}
 	}
 }

@@ -31,7 +31,7 @@ type stream struct {
 
 var (
 	ascending  = [...]int32{0, 1, 2, 3, 4, 5, 6, 7}
-	descending = map[int]*[8]int32{4: {7, 6, 5, 4, 3, 2, 1, 0}, 8: {6, 7, 4, 5, 2, 3, 0, 1}} // by the element's size
+	descending = [...][8]int32{{7, 6, 5, 4, 3, 2, 1, 0}, {6, 7, 4, 5, 2, 3, 0, 1}} // for F32 and F64
 )
 
 func (r *Runner) untangle() {
@@ -60,60 +60,90 @@ func untangleAs[T float](r *Runner) {
 		s.isInverse, s.results, s.factor = true, n, T(0.5/float64(n))
 	}
 	r.inRanges(m*s.results*l, 2, func(w *worker, lo, hi int) {
+		u := untangler[T]{spectrum: s, w: w, assembly: w.transforms[r.c.Dst.Type].untangle}
+		w.untangling.factor = u.repeated(0, s.factor)
+		row, k, column := lo/l/s.results, lo/l%s.results, lo%l
 		for lo < hi {
-			lo += s.compute(w, r.c.Dst.Type, lo, hi)
+			count := u.compute(lo, hi, row, k, column)
+			lo += count
+			if l == 1 {
+				k += count
+			} else if column += count; column == l {
+				k, column = k+1, 0
+			}
+			if k == s.results {
+				row, k = row+1, 0
+			}
 		}
 	})
 }
 
-// compute stores some results from position i on and before the end, and returns their number.
-func (s *spectrum[T]) compute(w *worker, t kernel.DType, i, end int) (count int) {
-	row, k, column := i/s.l/s.results, i/s.l%s.results, i%s.l
-	first := row*(2*s.n+1-s.results)*s.l + column
-	p, q, direction := first+k%s.n*s.l, first+(s.n-k)%s.n*s.l, 1
-	if s.isInverse {
-		p, q, direction = first+(s.n-k)*s.l, first+k*s.l, -1
+// An untangler computes a part of a spectrum on one thread.
+type untangler[T float] struct {
+	*spectrum[T]
+	w        *worker
+	assembly func(*[untanglingWords]int)
+}
+
+func (u *untangler[T]) repeated(slot int, x T) unsafe.Pointer {
+	elements := as[T](u.w.slot(slot)[:vectorBytes])
+	for i := range elements {
+		elements[i] = x
 	}
-	count = min(end-i, s.l-column)
-	if s.l == 1 {
-		count = min(end-i, s.n-k)
+	return unsafe.Pointer(&elements[0])
+}
+
+// compute stores some results from position i on and before the end, and returns their number. The other arguments are
+// the coordinates of i.
+func (u *untangler[T]) compute(i, end, row, k, column int) (count int) {
+	first := row*(2*u.n+1-u.results)*u.l + column
+	p, q, direction := first+k*u.l, first+(u.n-k)*u.l, 1
+	switch {
+	case u.isInverse:
+		p, q, direction = q, p, -1
+	case k == 0 || k == u.n:
+		p, q = first, first
 	}
-	size := sizeOf[T]()
-	width, assembly := vectorBytes/size, w.transforms[t].untangle
-	if count < width || k == 0 && (s.isInverse || s.l == 1) || assembly == nil {
-		s.computeOne(i, k, p, q)
+	count = min(end-i, u.l-column)
+	if u.l == 1 {
+		count = min(end-i, u.n-k)
+	}
+	width, a := vectorBytes/sizeOf[T](), &u.w.untangling
+	if count < width || k == 0 && (u.isInverse || u.l == 1) || u.assembly == nil {
+		u.computeOne(i, k, p, q)
 		return 1
 	}
-	repeated := func(slot int, x T) unsafe.Pointer {
-		for j := range width {
-			as[T](w.slot(slot))[j] = x
+	run := func(skipped, vectors int) {
+		a.vectors, a.to = vectors, addresses(&u.to, i+skipped)
+		if u.l == 1 {
+			u.aim(&a.p, p+direction*skipped, direction)
+			u.aim(&a.q, q-direction*skipped, -direction)
+			a.roots, a.rootStep = addresses(&u.roots, k+skipped), vectorBytes
+		} else {
+			u.aim(&a.p, p+skipped, 1)
+			u.aim(&a.q, q+skipped, 1)
+			a.roots, a.rootStep = [2]unsafe.Pointer{u.repeated(1, u.roots[0][k]), u.repeated(2, u.roots[1][k])}, 0
 		}
-		return whole(w.slot(slot)).start
+		u.assembly((*[untanglingWords]int)(unsafe.Pointer(a)))
 	}
-	u := &w.untangling
-	*u = untangling{vectors: count / width, to: addresses(s.to, i), factor: repeated(0, s.factor)}
-	if s.l == 1 {
-		u.p, u.q, u.roots, u.rootStep = s.stream(p, direction), s.stream(q, -direction), addresses(s.roots, k), vectorBytes
-	} else {
-		u.p, u.q = s.stream(p, 1), s.stream(q, 1)
-		u.roots = [2]unsafe.Pointer{repeated(1, s.roots[0][k]), repeated(2, s.roots[1][k])}
-	}
-	assembly((*[untanglingWords]int)(unsafe.Pointer(u)))
-	if count%width != 0 && count > width { // The last vector overlaps the one before it.
-		s.compute(w, t, i+count-width, i+count)
+	run(0, count/width)
+	if count%width != 0 { // The last vector overlaps the one before it.
+		run(count-width, 1)
 	}
 	return count
 }
 
-func addresses[T float](parts [2][]T, i int) [2]unsafe.Pointer {
+func addresses[T float](parts *[2][]T, i int) [2]unsafe.Pointer {
 	return [2]unsafe.Pointer{unsafe.Pointer(&parts[0][i]), unsafe.Pointer(&parts[1][i])}
 }
 
-func (s *spectrum[T]) stream(i, direction int) stream {
-	if direction > 0 {
-		return stream{addresses(s.from, i), vectorBytes, &ascending}
+// aim makes a stream read the inputs from position i on, in some direction.
+func (s *spectrum[T]) aim(to *stream, i, direction int) {
+	to.step, to.order = direction*vectorBytes, &ascending
+	if direction < 0 {
+		i, to.order = i+1-vectorBytes/sizeOf[T](), &descending[sizeOf[T]()/8]
 	}
-	return stream{addresses(s.from, i+1-vectorBytes/sizeOf[T]()), -vectorBytes, descending[sizeOf[T]()]}
+	to.parts = addresses(&s.from, i)
 }
 
 func (s *spectrum[T]) computeOne(i, k, atP, atQ int) {

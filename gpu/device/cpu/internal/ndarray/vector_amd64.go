@@ -53,7 +53,7 @@ func pass5F32(m int, s int, x *byte, y *byte, roots *byte)
 func rotateF32(n int, tile *byte, roots *byte)
 
 //go:noescape
-func transposeF32(groups int, to *byte, toLead int, from *byte, fromLead int)
+func transposeF32(groups int, to *byte, toLead int, toStep int, from *byte, fromLead int, fromStep int)
 
 //go:noescape
 func splitF32(n int, tile *byte, pairs *byte, step int)
@@ -113,7 +113,7 @@ func pass5F64(m int, s int, x *byte, y *byte, roots *byte)
 func rotateF64(n int, tile *byte, roots *byte)
 
 //go:noescape
-func transposeF64(groups int, to *byte, toLead int, from *byte, fromLead int)
+func transposeF64(groups int, to *byte, toLead int, toStep int, from *byte, fromLead int, fromStep int)
 
 //go:noescape
 func splitF64(n int, tile *byte, pairs *byte, step int)
@@ -282,3 +282,6 @@ func chainF64(arguments *[9]int)
 
 //go:noescape
 func multiplyTileF64(k int, a *float64, b *float64, dst *float64, lead int, adds bool)
+
+//go:noescape
+func copyLinesAVX(n int, to *byte, toStep int, from *byte, fromStep int)

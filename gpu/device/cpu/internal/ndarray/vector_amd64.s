@@ -941,16 +941,18 @@ element:
 	VZEROUPPER
 	RET
 
-// func transposeF32(groups int, to *byte, toLead int, from *byte, fromLead int)
+// func transposeF32(groups int, to *byte, toLead int, toStep int, from *byte, fromLead int, fromStep int)
 // Requires: AVX
-TEXT ·transposeF32(SB), NOSPLIT, $0-40
+TEXT ·transposeF32(SB), NOSPLIT, $0-56
 	MOVQ to+8(FP), AX
-	MOVQ from+24(FP), CX
+	MOVQ from+32(FP), CX
 	MOVQ toLead+16(FP), DX
 	LEAQ (DX)(DX*2), BX
-	MOVQ fromLead+32(FP), SI
+	MOVQ fromLead+40(FP), SI
 	LEAQ (SI)(SI*2), DI
-	MOVQ groups+0(FP), R9
+	MOVQ toStep+24(FP), R9
+	MOVQ fromStep+48(FP), R10
+	MOVQ groups+0(FP), R11
 
 group:
 	LEAQ        (CX)(SI*4), R8
@@ -974,9 +976,9 @@ group:
 	VMOVUPS     Y4, (AX)(DX*2)
 	VUNPCKHPD   Y7, Y6, Y4
 	VMOVUPS     Y4, (AX)(BX*1)
-	LEAQ        (AX)(DX*4), AX
-	ADDQ        $0x10, CX
-	SUBQ        $0x01, R9
+	ADDQ        R9, AX
+	ADDQ        R10, CX
+	SUBQ        $0x01, R11
 	JG          group
 	VZEROUPPER
 	RET
@@ -2157,16 +2159,18 @@ element:
 	VZEROUPPER
 	RET
 
-// func transposeF64(groups int, to *byte, toLead int, from *byte, fromLead int)
+// func transposeF64(groups int, to *byte, toLead int, toStep int, from *byte, fromLead int, fromStep int)
 // Requires: AVX
-TEXT ·transposeF64(SB), NOSPLIT, $0-40
+TEXT ·transposeF64(SB), NOSPLIT, $0-56
 	MOVQ to+8(FP), AX
-	MOVQ from+24(FP), CX
+	MOVQ from+32(FP), CX
 	MOVQ toLead+16(FP), DX
 	LEAQ (DX)(DX*2), BX
-	MOVQ fromLead+32(FP), BX
+	MOVQ fromLead+40(FP), BX
 	LEAQ (BX)(BX*2), SI
-	MOVQ groups+0(FP), DI
+	MOVQ toStep+24(FP), DI
+	MOVQ fromStep+48(FP), R8
+	MOVQ groups+0(FP), R9
 
 group:
 	LEAQ        (CX)(BX*2), SI
@@ -2178,9 +2182,9 @@ group:
 	VMOVUPS     Y2, (AX)
 	VUNPCKHPD   Y1, Y0, Y2
 	VMOVUPS     Y2, (AX)(DX*1)
-	LEAQ        (AX)(DX*2), AX
-	ADDQ        $0x10, CX
-	SUBQ        $0x01, DI
+	ADDQ        DI, AX
+	ADDQ        R8, CX
+	SUBQ        $0x01, R9
 	JG          group
 	VZEROUPPER
 	RET
@@ -4543,5 +4547,28 @@ first:
 	VBLENDVPD Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
 	VMOVUPS   Y0, 32(AX)
 	ADDQ      SI, AX
+	VZEROUPPER
+	RET
+
+// func copyLinesAVX(n int, to *byte, toStep int, from *byte, fromStep int)
+// Requires: AVX, MMX+
+TEXT ·copyLinesAVX(SB), NOSPLIT, $0-40
+	MOVQ to+8(FP), AX
+	MOVQ from+24(FP), CX
+	MOVQ toStep+16(FP), DX
+	MOVQ fromStep+32(FP), BX
+	MOVQ n+0(FP), SI
+
+line:
+	PREFETCHT1 64(CX)
+	PREFETCHT1 64(AX)
+	VMOVUPS    (CX), Y0
+	VMOVUPS    Y0, (AX)
+	VMOVUPS    32(CX), Y0
+	VMOVUPS    Y0, 32(AX)
+	ADDQ       DX, AX
+	ADDQ       BX, CX
+	SUBQ       $0x01, SI
+	JG         line
 	VZEROUPPER
 	RET
