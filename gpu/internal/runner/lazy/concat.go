@@ -39,15 +39,20 @@ func Stack(parts ...*Tensor) *Tensor {
 func (g *Graph) join(n *node) {
 	out := g.empty(n.dtype, n.shape)
 	g.setValue(n, out)
-	start, isInBlocks := 0, array.Count(n.shape[:n.axis]) == 1
+	g.joinInto(out, n)
+}
+
+func (g *Graph) joinInto(out *value, n *node) {
+	start, isInBlocks := 0, out.isDense() && array.Count(n.shape[:n.axis]) == 1
 	for _, part := range n.inputs {
 		mark := g.machine.Mark()
 		if isInBlocks {
 			g.computeInto(out.window(start, part.shape), part)
 			start += part.len
 		} else {
-			g.computeInto(out.slice(n.axis, Stride{start, part.shape[n.axis], 1}), part)
-			start += part.shape[n.axis]
+			length := part.len / (n.len / n.shape[n.axis])
+			g.computeInto(out.slice(n.axis, Stride{start, length, 1}).reshaped(part.shape), part)
+			start += length
 		}
 		g.machine.Collect(mark)
 	}

@@ -187,9 +187,12 @@ func (g *Graph) store(dst, src *value) {
 // computeInto writes the result of n to dst, which shares no memory with any operand. It counts one reader of n as
 // finished.
 func (g *Graph) computeInto(dst *value, n *node) {
-	if n.value != nil {
+	switch {
+	case n.value != nil:
 		g.store(dst, g.take(n))
-	} else {
+	case n.kind == joined:
+		g.joinInto(dst, n)
+	default:
 		g.issue(g.prepare(n, dst), dst)
 	}
 }

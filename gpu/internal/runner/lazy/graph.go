@@ -216,6 +216,9 @@ func (g *Graph) newNode() *node {
 
 // canFuse reports whether n can compute an input in its own commands, and needs each element only once.
 func (n *node) canFuse(input *node) bool {
+	if input.kind == joined {
+		return n.kind == joined
+	}
 	return n.kind == joined || n.kind == replaced && input != n.inputs[0] || n.kind == elementwise && n.len == input.len
 }
 
@@ -255,9 +258,9 @@ func (n *node) forgetOperation() {
 	n.term = term{}
 }
 
-// evaluate issues the commands that compute n, unless n is elementwise and can be left to be fused into its reader.
+// evaluate issues the commands that compute n, unless n can be left to be fused into its reader.
 func (g *Graph) evaluate(n *node) {
-	if n.kind == elementwise && n.measure() && n.canWait() {
+	if (n.kind == joined || n.kind == elementwise && n.measure()) && n.canWait() {
 		return
 	}
 	mark := g.machine.Mark()

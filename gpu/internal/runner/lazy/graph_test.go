@@ -111,6 +111,19 @@ func TestSmallExpressionsAreComputedInTheirPlaceWithoutACollection(t *testing.T)
 	}
 }
 
+func TestNestedConcatenationsCopyEachPartOnce(t *testing.T) {
+	g, d := newGraph(t)
+	x := g.Random(kernel.Uniform, 1, 0, []int{1024, 1024})
+	row := x.Range(0, 0, 1).Reshape(1024)
+	blocks := Concat(1, Concat(0, x, x.scale(2)), Concat(0, Stack(row, row.scale(3)), x, x.Range(0, 2, 1024)))
+	if have := read(blocks, 4096); have[1024] != have[0] || have[3072] != 3*have[0] {
+		t.Errorf("the rows begin with %v, %v and %v", have[0], have[1024], have[3072])
+	}
+	if parts := 6; len(d.commands) != 2+parts { // One command draws x, and one detaches the row.
+		t.Errorf("the commands are %v", d.commands)
+	}
+}
+
 func TestTemporariesThatTheProgramKeepsAreComputedOnlyOnceMore(t *testing.T) {
 	const n = 3 * maxPendingNodes
 	g, d := newGraph(t)

@@ -73,18 +73,18 @@ func (w *worker) multiply(dst, a, b matrix[float64], m, n, k int) {
 	for first := 0; first < k; first += kernel.ArrayChain {
 		depth := min(kernel.ArrayChain, k-first)
 		panels := buffer[[tileColumns]float64](w, 0, ceilDiv(n, tileColumns)*depth)
-		packPanels(panels, b.from(first, 0), depth, n)
+		w.packPanels(panels, b.from(first, 0), depth, n)
 		for row := 0; row < m; row += packedRows {
 			height := min(packedRows, m-row)
 			rows := buffer[float64](w, 1, roundUp(height, tileRows)*packedLead)
-			packRows(rows, a.from(row, first), height, depth)
+			w.packRows(rows, a.from(row, first), height, depth)
 			w.multiplyPacked(dst.from(row, 0), rows, panels, height, n, depth, first > 0)
 		}
 	}
 }
 
 // packPanels stores each group of tileColumns columns row by row. It fills the last group up with zeros.
-func packPanels(panels [][tileColumns]float64, b matrix[float64], depth, n int) {
+func (w *worker) packPanels(panels [][tileColumns]float64, b matrix[float64], depth, n int) {
 	const rowsAtATime = 8 // Each panel then gets whole cache lines from rows that are being read in order.
 	column := 0
 	if b.step == 1 {
@@ -102,13 +102,12 @@ func packPanels(panels [][tileColumns]float64, b matrix[float64], depth, n int) 
 		if width < tileColumns {
 			clear(panel)
 		}
-		copyStrided(panel, tileColumns, 1, b.data[column*b.step:], b.lead, b.step, depth, width)
+		w.copyColumns(panel, tileColumns, b.from(0, column), depth, width)
 	}
 }
 
 // packRows stores rows packedLead apart. It fills the last tile up with zeros.
-func packRows(rows []float64, a matrix[float64], height, depth int) {
-	const columnsAtATime = 16 // The cache lines of so many columns stay in the L1 cache.
+func (w *worker) packRows(rows []float64, a matrix[float64], height, depth int) {
 	for row := height; row%tileRows != 0; row++ {
 		clear(rows[row*packedLead:][:depth])
 	}
@@ -116,9 +115,22 @@ func packRows(rows []float64, a matrix[float64], height, depth int) {
 		copyRows(rows, packedLead, a.data, a.lead, height, depth)
 		return
 	}
-	for first := 0; first < depth; first += columnsAtATime {
-		copyStrided(rows[first:], packedLead, 1, a.data[first*a.step:], a.lead, a.step, height,
-			min(columnsAtATime, depth-first))
+	w.copyColumns(rows, packedLead, a, height, depth)
+}
+
+// copyColumns copies a matrix to row-major memory, a few columns at a time. It is fast if the source is column-major.
+func (w *worker) copyColumns(to []float64, lead int, from matrix[float64], rows, columns int) {
+	const group = vectorBytes / 8
+	for first := 0; first < columns; first += group {
+		part, width, done := from.from(0, first), min(group, columns-first), 0
+		if from.lead == 1 && width == group && rows > 1 {
+			done = rows &^ 1
+			w.transforms[kernel.F64].transpose(rows/2, &bytesOf(to[first:])[0], 8*lead, 16*lead, &bytesOf(part.data)[0],
+				8*from.step, 16)
+		}
+		if done < rows {
+			copyStrided(to[done*lead+first:], lead, 1, part.data[done*from.lead:], from.lead, from.step, rows-done, width)
+		}
 	}
 }
 

@@ -10,7 +10,7 @@ const (
 	// lanes is the number of elements that a primitive in assembly takes at a time, and that of a lane sum.
 	lanes = 16
 	// blockLen is the most elements in a register.
-	blockLen = 512
+	blockLen = 1024
 
 	// A worker's memory holds its registers, and then its slots of one group of lanes each.
 	registerCount = 2*kernel.MaxStack + 1 + temporaries
