@@ -98,9 +98,14 @@ func (a *Array) within(bounds interval) *Array {
 	return &b
 }
 
-// measured returns the integers a, of which there are some, with their true bounds. It waits for the device.
+// measured returns the integers a, of which there are some, with their true bounds. It waits for the device, unless
+// an earlier call has done so for the same elements.
 func (a *Array) measured() *Array {
-	extremes := Stack(0, a.Min(), a.Max()).readAs[float64](0, 2)
+	extremes := a.re.Extremes.Load()
+	if extremes == nil {
+		extremes = (*[2]float64)(Stack(0, a.Min(), a.Max()).readAs[float64](0, 2))
+		a.re.Extremes.Store(extremes)
+	}
 	b := *a
 	b.bounds = interval{extremes[0], extremes[1]}
 	if b.bounds.magnitude() >= maxExact { // Rounding may have moved either end inwards.

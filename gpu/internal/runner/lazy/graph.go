@@ -73,6 +73,9 @@ type Tensor struct {
 	isNamed bool      // the program uses it beyond one expression, so it is no temporary
 
 	cast atomic.Pointer[Tensor] // the last conversion of a constant, which a loop needs again
+
+	// Extremes is where a caller may keep the least and the greatest element.
+	Extremes atomic.Pointer[[2]float64]
 }
 
 // A recipe describes an operation, apart from its inputs.

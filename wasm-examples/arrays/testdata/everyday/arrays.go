@@ -10,7 +10,7 @@ func conjugateGradients() *array.Array {
 	rows, columns, values, b := load("row"), load("col"), load("val"), load("rhs")
 	x, residual, direction, squared := b.Mul(0), b, b, b.MatMul(b)
 	for range 200 {
-		q := rows.WeightedBincount(values.Mul(direction.At(columns)), b.Size())
+		q := rows.WeightedBincount(values.Mul(direction.At(columns)), b.Size()).AsType(array.Float32)
 		alpha := squared.Div(direction.MatMul(q))
 		x, residual = x.Add(direction.Mul(alpha)), residual.Sub(q.Mul(alpha))
 		next := residual.MatMul(residual)
@@ -28,11 +28,11 @@ func binMeans() *array.Array {
 // ising runs Metropolis on a checkerboard at a temperature of 2, and returns the magnetisation.
 func ising() *array.Array {
 	const n = 512
-	rng, spins := array.NewRandom(1), array.Full(1, n, n)
+	rng, spins := array.NewRandom(1), array.Full(1, n, n).AsType(array.Int32)
 	colour := array.Arange(n).At(":, None").Add(array.Arange(n)).Mod(2)
 	for i := range 200 {
 		around := spins.Roll(0, 1).Add(spins.Roll(0, -1)).Add(spins.Roll(1, 1)).Add(spins.Roll(1, -1))
-		flips := rng.Uniform(n, n).Less(spins.Mul(around).Scale(-1).Exp()).And(colour.Equal(i % 2))
+		flips := rng.Uniform(n, n).Less(spins.Mul(around).AsType(array.Float32).Neg().Exp()).And(colour.Equal(i % 2))
 		spins = array.Where(flips, spins.Neg(), spins)
 	}
 	return spins.Mean()

@@ -16,7 +16,8 @@ func main() {
 
 		"arc": arcDistances, "azimint": azimuthalIntegration, "cavity": cavityFlow, "correlation": correlation,
 		"fdtd": fdtd, "floyd": floydWarshall, "gemver": gemver, "hdiff": horizontalDiffusion, "solve": denseSolve,
-		"spectral": spectralFlow,
+		"spectral": spectralFlow, "heat3d": heat3D, "softmax": softmax, "3mm": threeProducts, "atax": powerIteration,
+		"qr": orthonormalise,
 	}
 	if err := programs[os.Args[1]]().Save("/out/r.npy"); err != nil {
 		log.Fatal(err)

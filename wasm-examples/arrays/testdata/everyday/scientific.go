@@ -133,3 +133,47 @@ func spectralFlow() *array.Array {
 	}
 	return u
 }
+
+// heat3D diffuses heat through a block.
+func heat3D() *array.Array {
+	const inner = "1:-1, 1:-1, 1:-1"
+	u := load("atmosphere")
+	for range 20 {
+		around := neighbours(u.At(":, :, 1:-1")).Add(u.At("1:-1, 1:-1, 2:")).Add(u.At("1:-1, 1:-1, :-2"))
+		u = u.With(u.At(inner).Mul(0.25).Add(around.Mul(0.125)), inner)
+	}
+	return u.Mean(2)
+}
+
+// softmax normalises each row at several temperatures.
+func softmax() *array.Array {
+	x, total := load("samples"), array.Zeros(1)
+	for i := range 8 {
+		weights := x.Sub(x.Max(1).At(":, None")).Mul(0.3 * float64(i+1)).Exp()
+		total = total.Add(weights.Div(weights.Sum(1).At(":, None")).Mean(0))
+	}
+	return total
+}
+
+func threeProducts() *array.Array {
+	a := load("matrix")
+	first, second := a.At(":1200, :1500").MatMul(a.At(":1500, :1300")), a.At("700:").MatMul(a.At(":, :1400"))
+	return first.MatMul(second).Sum(0)
+}
+
+// powerIteration approaches the first singular vector by products with a matrix and its transpose.
+func powerIteration() *array.Array {
+	a := load("samples")
+	x := a.At(0)
+	for range 100 {
+		x = a.MatMul(x).MatMul(a)
+		x = x.Div(x.MatMul(x).Sqrt())
+	}
+	return x
+}
+
+// orthonormalise returns the leverage of each row of a table.
+func orthonormalise() *array.Array {
+	q, _, err := linalg.QR(load("samples").At(":, :600"))
+	return must(q, err).Square().Sum(1)
+}

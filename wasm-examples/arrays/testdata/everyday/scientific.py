@@ -108,6 +108,39 @@ def spectral_flow():
     return u
 
 
+def heat_3d():
+    u, inner = load("atmosphere"), np.s_[1:-1, 1:-1, 1:-1]
+    for _ in range(20):
+        u[inner] = 0.25 * u[inner] + 0.125 * (neighbours(u[:, :, 1:-1]) + u[1:-1, 1:-1, 2:] + u[1:-1, 1:-1, :-2])
+    return u.mean(2)
+
+
+def softmax():
+    x, total = load("samples"), 0
+    for i in range(8):
+        weights = np.exp((x - x.max(1, keepdims=True)) * (0.3 * (i + 1)))
+        total += (weights / weights.sum(1, keepdims=True)).mean(0)
+    return total
+
+
+def three_products():
+    a = load("matrix")
+    return (a[:1200, :1500] @ a[:1500, :1300] @ (a[700:] @ a[:, :1400])).sum(0)
+
+
+def power_iteration():
+    a = load("samples")
+    x = a[0]
+    for _ in range(100):
+        x = a @ x @ a
+        x /= np.sqrt(x @ x)
+    return x
+
+
+def orthonormalise():
+    return (scipy.linalg.qr(load("samples")[:, :600], mode="economic")[0] ** 2).sum(1)
+
+
 def make_inputs():
     rng = np.random.default_rng(1)
     inputs = {
@@ -122,5 +155,6 @@ def make_inputs():
 PROGRAMS = {
     "arc": arc_distances, "azimint": azimuthal_integration, "cavity": cavity_flow, "correlation": correlation,
     "fdtd": fdtd, "floyd": floyd_warshall, "gemver": gemver, "hdiff": horizontal_diffusion, "solve": dense_solve,
-    "spectral": spectral_flow,
+    "spectral": spectral_flow, "heat3d": heat_3d, "softmax": softmax, "3mm": three_products, "atax": power_iteration,
+    "qr": orthonormalise,
 }

@@ -3,9 +3,8 @@ package ndarray
 import "idlemesh/gpu/kernel"
 
 // resolve returns the position that an index names on an axis, and whether there is one.
-func resolve[I int32 | int64](index I, length int) (position int, ok bool) {
-	position = int(index)
-	position += length & (position >> 63)
+func resolve(index, length int) (position int, ok bool) {
+	position = index + length&(index>>63)
 	return position, uint(position) < uint(length)
 }
 
@@ -36,7 +35,7 @@ func gatherRows[T any, I int32 | int64](dst, table []T, indices []I, width int) 
 	if width == 1 {
 		for i, index := range indices {
 			var x T
-			if position, ok := resolve(index, len(table)); ok {
+			if position, ok := resolve(int(index), len(table)); ok {
 				x = table[position]
 			}
 			dst[i] = x
@@ -45,7 +44,7 @@ func gatherRows[T any, I int32 | int64](dst, table []T, indices []I, width int) 
 	}
 	rows := len(table) / width
 	for i, index := range indices {
-		if position, ok := resolve(index, rows); ok {
+		if position, ok := resolve(int(index), rows); ok {
 			copy(dst[i*width:][:width], table[position*width:])
 		} else {
 			clear(dst[i*width:][:width])
@@ -90,12 +89,14 @@ type scattered[T number] struct {
 }
 
 func (s scattered[T]) at[I int32 | int64](indices []I) {
+	if s.lead == 1 && s.adds {
+		addAt(s.dst[:s.rows], s.a[:len(indices)], indices)
+		return
+	}
 	for i, index := range indices {
-		position, ok := resolve(index, s.rows)
+		position, ok := resolve(int(index), s.rows)
 		switch {
 		case !ok:
-		case s.lead == 1 && s.adds:
-			s.dst[position] = canonical(s.dst[position] + s.a[i])
 		case s.lead == 1:
 			s.dst[position] = s.a[i]
 		case s.adds:
@@ -105,6 +106,19 @@ func (s scattered[T]) at[I int32 | int64](indices []I) {
 			}
 		default:
 			copy(s.dst[position*s.lead:][:s.columns], s.a[i*s.lead:])
+		}
+	}
+}
+
+// addAt is the loop of a histogram or of a sparse product.
+func addAt[T number, I int32 | int64](sums, terms []T, indices []I) {
+	for i, index := range indices {
+		if position, ok := resolve(int(index), len(sums)); ok {
+			sum := sums[position] + terms[i]
+			if sum != sum {
+				sum = canonical(sum)
+			}
+			sums[position] = sum
 		}
 	}
 }
