@@ -13,7 +13,7 @@ const lanes = 16
 
 // beginPrimitive starts a function, and returns a function that loads one of its arguments.
 func beginPrimitive(name string) (argument func(i int) reg.Register) {
-	function(name, "func(arguments *[9]int)")
+	function(name, "func(arguments *[11]int)")
 	arguments := parameter("arguments")
 	return func(i int) reg.Register {
 		r := GP64()
@@ -31,7 +31,12 @@ func overGroups(argument func(int) reg.Register, sizes []int, body func(operands
 		operands, steps = append(operands, Mem{Base: argument(1 + 2*i)}), append(steps, argument(2+2*i))
 		ANDQ(U32(lanes*size), steps[i]) // The mask of a repeating operand has only lower bits.
 	}
+	ahead, aheadStep := Mem{Base: argument(aheadArgument)}, argument(aheadArgument+1)
 	countDown("group", argument(0), lanes, func() {
+		for offset := 0; offset < lanes*slices.Max(sizes); offset += 64 {
+			PREFETCHT1(ahead.Offset(offset))
+		}
+		ADDQ(aheadStep, ahead.Base)
 		body(operands)
 		for i, o := range operands {
 			ADDQ(steps[i], o.Base)
@@ -221,8 +226,8 @@ func storeGroup(group []vec, at Mem) {
 	}
 }
 
-// These are the positions of b, its mask and c among the arguments.
-const listArgument, countArgument, weightsArgument = 5, 6, 7
+// These are the positions of b, its mask, c and the prefetch among the arguments.
+const listArgument, countArgument, weightsArgument, aheadArgument = 5, 6, 7, 9
 
 func polynomial() {
 	argument := beginPrimitive("polynomialF64")

@@ -12,7 +12,12 @@ type mapping struct {
 	isPacked, isScalar [4]bool
 	// byRows says that no block crosses the end of a row, so that operands with adjacent elements need no copy.
 	byRows bool
+	// streams are the accesses that are worth a prefetch.
+	streams     [4]access
+	streamCount int
 }
+
+type access struct{ operand, offset int }
 
 // Each position of the stack has two registers and two slots. They take turns, because an operation may not overwrite
 // an operand of another size. One more register holds elements on their way from or to memory.
@@ -41,6 +46,7 @@ func (r *Runner) runMap() {
 		isFlat = isFlat && (data == nil || m.isPacked[i] || m.isScalar[i])
 	}
 	m.byRows = !isFlat && c.L >= shortestRow
+	m.findStreams()
 	unit := blockLen
 	if m.byRows && c.L < blockLen {
 		unit = int(c.L)
@@ -98,7 +104,7 @@ func (w *worker) space(position int, occupant vector, repeats bool, n int) (vect
 // evaluate runs the program on a block.
 func (w *worker) evaluate(m *mapping, b *block) vector {
 	var stack [kernel.MaxStack]vector
-	top := -1
+	top, passes := -1, 0
 	for i, s := range m.program.Steps() {
 		switch s.Op {
 		case kernel.MapConstant:
@@ -120,6 +126,8 @@ func (w *worker) evaluate(m *mapping, b *block) vector {
 			w.function(kernel.Function(s.Arg), s.Type, n, result, stack[top])
 			stack[top] = result
 		case kernel.MapBinary:
+			w.arguments.ahead = m.prefetch(b, passes)
+			passes++
 			top--
 			x, y := stack[top], stack[top+1]
 			result, n := w.space(top, x, x.repeats() && y.repeats(), b.n)
@@ -137,6 +145,39 @@ func (w *worker) evaluate(m *mapping, b *block) vector {
 		}
 	}
 	return stack[0]
+}
+
+// prefetch returns what a pass over a block asks for. The first takes that block's part of Dst, and each other the
+// following block of one load.
+func (m *mapping) prefetch(b *block, pass int) prefetch {
+	if pass >= m.streamCount {
+		return prefetch{}
+	}
+	s := m.streams[pass]
+	v, position := &m.operands[s.operand], b.first
+	if !m.isPacked[s.operand] {
+		position = v.position(&b.at)
+	}
+	size := v.dtype.ElementSize()
+	position += s.offset + min(pass, 1)*b.n
+	return prefetch{uintptr(whole(v.data).start) + uintptr(position*size), lanes * size}
+}
+
+// findStreams lists Dst, and the load that is furthest ahead in each input whose elements are adjacent.
+func (m *mapping) findStreams() {
+	furthest := [4]int{0, -1, -1, -1}
+	for _, s := range m.program.Steps() {
+		if s.Op == kernel.MapLoad {
+			furthest[1+s.Arg] = max(furthest[1+s.Arg], int(s.Value))
+		}
+	}
+	m.streamCount = 0
+	for i, offset := range furthest {
+		if offset >= 0 && (m.isPacked[i] || m.byRows && m.operands[i].strides[3] == 1) {
+			m.streams[m.streamCount] = access{i, offset}
+			m.streamCount++
+		}
+	}
 }
 
 func indices(register []int64, first int64) vector {

@@ -78,7 +78,7 @@ var plainPrimitives = sync.OnceValue(func() *primitives {
 })
 
 func plain(f func(*arguments)) primitive {
-	return func(words *[9]int) { f((*arguments)(unsafe.Pointer(words))) }
+	return func(words *[11]int) { f((*arguments)(unsafe.Pointer(words))) }
 }
 
 func ofOne[T, R any](f func(T) R) primitive {

@@ -50,14 +50,27 @@ func element[T any](v vector, i int) *T {
 type arguments struct {
 	n            int
 	dst, a, b, c vector
+	ahead        prefetch
+}
+
+// A prefetch is memory that the assembly asks for while it computes, so that the cache misses of a later step overlap
+// with arithmetic. The address need not be valid.
+type prefetch struct {
+	address uintptr
+	step    int // for each group of lanes
 }
 
 // A primitive computes n elements of dst from those of a, b and c. The assembly gets its arguments as words.
-type primitive func(*[9]int)
+type primitive func(*[11]int)
 
 func (w *worker) run(p primitive, n int, dst, a, b, c vector) {
-	w.arguments = arguments{n, dst, a, b, c}
-	p((*[9]int)(unsafe.Pointer(&w.arguments)))
+	args := &w.arguments
+	args.n, args.dst, args.a, args.b, args.c = n, dst, a, b, c
+	if args.ahead.step == 0 { // An address without a page would cost a walk of the page table each time.
+		args.ahead.address = uintptr(dst.start)
+	}
+	p((*[11]int)(unsafe.Pointer(args)))
+	args.ahead.step = 0
 }
 
 func (w *worker) run1(p primitive, n int, dst, a vector) { w.run(p, n, dst, a, a, a) }

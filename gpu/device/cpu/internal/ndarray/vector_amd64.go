@@ -5,37 +5,37 @@
 package ndarray
 
 //go:noescape
-func addF32(arguments *[9]int)
+func addF32(arguments *[11]int)
 
 //go:noescape
-func subF32(arguments *[9]int)
+func subF32(arguments *[11]int)
 
 //go:noescape
-func mulF32(arguments *[9]int)
+func mulF32(arguments *[11]int)
 
 //go:noescape
-func divF32(arguments *[9]int)
+func divF32(arguments *[11]int)
 
 //go:noescape
-func minF32(arguments *[9]int)
+func minF32(arguments *[11]int)
 
 //go:noescape
-func maxF32(arguments *[9]int)
+func maxF32(arguments *[11]int)
 
 //go:noescape
-func eqF32(arguments *[9]int)
+func eqF32(arguments *[11]int)
 
 //go:noescape
-func neF32(arguments *[9]int)
+func neF32(arguments *[11]int)
 
 //go:noescape
-func ltF32(arguments *[9]int)
+func ltF32(arguments *[11]int)
 
 //go:noescape
-func leF32(arguments *[9]int)
+func leF32(arguments *[11]int)
 
 //go:noescape
-func canonicalF32(arguments *[9]int)
+func canonicalF32(arguments *[11]int)
 
 //go:noescape
 func pass2F32(m int, s int, x *byte, y *byte, roots *byte)
@@ -65,37 +65,37 @@ func mergeF32(n int, tile *byte, pairs *byte, step int)
 func untangleF32(arguments *[15]int)
 
 //go:noescape
-func addF64(arguments *[9]int)
+func addF64(arguments *[11]int)
 
 //go:noescape
-func subF64(arguments *[9]int)
+func subF64(arguments *[11]int)
 
 //go:noescape
-func mulF64(arguments *[9]int)
+func mulF64(arguments *[11]int)
 
 //go:noescape
-func divF64(arguments *[9]int)
+func divF64(arguments *[11]int)
 
 //go:noescape
-func minF64(arguments *[9]int)
+func minF64(arguments *[11]int)
 
 //go:noescape
-func maxF64(arguments *[9]int)
+func maxF64(arguments *[11]int)
 
 //go:noescape
-func eqF64(arguments *[9]int)
+func eqF64(arguments *[11]int)
 
 //go:noescape
-func neF64(arguments *[9]int)
+func neF64(arguments *[11]int)
 
 //go:noescape
-func ltF64(arguments *[9]int)
+func ltF64(arguments *[11]int)
 
 //go:noescape
-func leF64(arguments *[9]int)
+func leF64(arguments *[11]int)
 
 //go:noescape
-func canonicalF64(arguments *[9]int)
+func canonicalF64(arguments *[11]int)
 
 //go:noescape
 func pass2F64(m int, s int, x *byte, y *byte, roots *byte)
@@ -125,160 +125,160 @@ func mergeF64(n int, tile *byte, pairs *byte, step int)
 func untangleF64(arguments *[15]int)
 
 //go:noescape
-func addI32(arguments *[9]int)
+func addI32(arguments *[11]int)
 
 //go:noescape
-func subI32(arguments *[9]int)
+func subI32(arguments *[11]int)
 
 //go:noescape
-func andI32(arguments *[9]int)
+func andI32(arguments *[11]int)
 
 //go:noescape
-func orI32(arguments *[9]int)
+func orI32(arguments *[11]int)
 
 //go:noescape
-func xorI32(arguments *[9]int)
+func xorI32(arguments *[11]int)
 
 //go:noescape
-func shlI32(arguments *[9]int)
+func shlI32(arguments *[11]int)
 
 //go:noescape
-func shrI32(arguments *[9]int)
+func shrI32(arguments *[11]int)
 
 //go:noescape
-func eqI32(arguments *[9]int)
+func eqI32(arguments *[11]int)
 
 //go:noescape
-func neI32(arguments *[9]int)
+func neI32(arguments *[11]int)
 
 //go:noescape
-func ltI32(arguments *[9]int)
+func ltI32(arguments *[11]int)
 
 //go:noescape
-func leI32(arguments *[9]int)
+func leI32(arguments *[11]int)
 
 //go:noescape
-func addI64(arguments *[9]int)
+func addI64(arguments *[11]int)
 
 //go:noescape
-func subI64(arguments *[9]int)
+func subI64(arguments *[11]int)
 
 //go:noescape
-func andI64(arguments *[9]int)
+func andI64(arguments *[11]int)
 
 //go:noescape
-func orI64(arguments *[9]int)
+func orI64(arguments *[11]int)
 
 //go:noescape
-func xorI64(arguments *[9]int)
+func xorI64(arguments *[11]int)
 
 //go:noescape
-func shlI64(arguments *[9]int)
+func shlI64(arguments *[11]int)
 
 //go:noescape
-func shrI64(arguments *[9]int)
+func shrI64(arguments *[11]int)
 
 //go:noescape
-func eqI64(arguments *[9]int)
+func eqI64(arguments *[11]int)
 
 //go:noescape
-func neI64(arguments *[9]int)
+func neI64(arguments *[11]int)
 
 //go:noescape
-func ltI64(arguments *[9]int)
+func ltI64(arguments *[11]int)
 
 //go:noescape
-func leI64(arguments *[9]int)
+func leI64(arguments *[11]int)
 
 //go:noescape
-func mulI32(arguments *[9]int)
+func mulI32(arguments *[11]int)
 
 //go:noescape
-func minI32(arguments *[9]int)
+func minI32(arguments *[11]int)
 
 //go:noescape
-func maxI32(arguments *[9]int)
+func maxI32(arguments *[11]int)
 
 //go:noescape
-func sarI32(arguments *[9]int)
+func sarI32(arguments *[11]int)
 
 //go:noescape
-func mulI64(arguments *[9]int)
+func mulI64(arguments *[11]int)
 
 //go:noescape
-func minI64(arguments *[9]int)
+func minI64(arguments *[11]int)
 
 //go:noescape
-func maxI64(arguments *[9]int)
+func maxI64(arguments *[11]int)
 
 //go:noescape
-func sarI64(arguments *[9]int)
+func sarI64(arguments *[11]int)
 
 //go:noescape
-func select32(arguments *[9]int)
+func select32(arguments *[11]int)
 
 //go:noescape
-func select64(arguments *[9]int)
+func select64(arguments *[11]int)
 
 //go:noescape
-func fromU8(arguments *[9]int)
+func fromU8(arguments *[11]int)
 
 //go:noescape
-func fromI32toI64(arguments *[9]int)
+func fromI32toI64(arguments *[11]int)
 
 //go:noescape
-func fromI32toF32(arguments *[9]int)
+func fromI32toF32(arguments *[11]int)
 
 //go:noescape
-func fromI32toF64(arguments *[9]int)
+func fromI32toF64(arguments *[11]int)
 
 //go:noescape
-func fromF32toF64(arguments *[9]int)
+func fromF32toF64(arguments *[11]int)
 
 //go:noescape
-func fromF64toF32(arguments *[9]int)
+func fromF64toF32(arguments *[11]int)
 
 //go:noescape
-func fromI64toI32(arguments *[9]int)
+func fromI64toI32(arguments *[11]int)
 
 //go:noescape
-func toU8(arguments *[9]int)
+func toU8(arguments *[11]int)
 
 //go:noescape
-func fromF32toI32(arguments *[9]int)
+func fromF32toI32(arguments *[11]int)
 
 //go:noescape
-func fromF64toI32(arguments *[9]int)
+func fromF64toI32(arguments *[11]int)
 
 //go:noescape
-func fromI64toF64(arguments *[9]int)
+func fromI64toF64(arguments *[11]int)
 
 //go:noescape
-func negF64(arguments *[9]int)
+func negF64(arguments *[11]int)
 
 //go:noescape
-func absF64(arguments *[9]int)
+func absF64(arguments *[11]int)
 
 //go:noescape
-func sqrtF64(arguments *[9]int)
+func sqrtF64(arguments *[11]int)
 
 //go:noescape
-func roundF64(arguments *[9]int)
+func roundF64(arguments *[11]int)
 
 //go:noescape
-func floorF64(arguments *[9]int)
+func floorF64(arguments *[11]int)
 
 //go:noescape
-func ceilF64(arguments *[9]int)
+func ceilF64(arguments *[11]int)
 
 //go:noescape
-func fmaF64(arguments *[9]int)
+func fmaF64(arguments *[11]int)
 
 //go:noescape
-func polynomialF64(arguments *[9]int)
+func polynomialF64(arguments *[11]int)
 
 //go:noescape
-func chainF64(arguments *[9]int)
+func chainF64(arguments *[11]int)
 
 //go:noescape
 func multiplyTileF64(k int, a *float64, b *float64, dst *float64, lead int, adds bool)

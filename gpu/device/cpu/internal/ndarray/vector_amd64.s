@@ -16,8 +16,8 @@ DATA repeated7ff8000000000000<>+16(SB)/8, $0x7ff8000000000000
 DATA repeated7ff8000000000000<>+24(SB)/8, $0x7ff8000000000000
 GLOBL repeated7ff8000000000000<>(SB), RODATA|NOPTR, $32
 
-// func addF32(arguments *[9]int)
-// Requires: AVX
+// func addF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·addF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -29,25 +29,29 @@ TEXT ·addF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VADDPS  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VADDPS  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VADDPS     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VADDPS     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func subF32(arguments *[9]int)
-// Requires: AVX
+// func subF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·subF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -59,25 +63,29 @@ TEXT ·subF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VSUBPS  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VSUBPS  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VSUBPS     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VSUBPS     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func mulF32(arguments *[9]int)
-// Requires: AVX
+// func mulF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·mulF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -89,25 +97,29 @@ TEXT ·mulF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMULPS  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMULPS  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMULPS     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMULPS     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func divF32(arguments *[9]int)
-// Requires: AVX
+// func divF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·divF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -119,25 +131,29 @@ TEXT ·divF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VDIVPS  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VDIVPS  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VDIVPS     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VDIVPS     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func minF32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func minF32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·minF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -149,31 +165,35 @@ TEXT ·minF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPS  $0x03, Y1, Y1, Y2
-	VMINPS  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPS  $0x03, Y1, Y1, Y2
-	VMINPS  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPS     $0x03, Y1, Y1, Y2
+	VMINPS     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPS     $0x03, Y1, Y1, Y2
+	VMINPS     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func maxF32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func maxF32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·maxF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -185,31 +205,35 @@ TEXT ·maxF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPS  $0x03, Y1, Y1, Y2
-	VMAXPS  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPS  $0x03, Y1, Y1, Y2
-	VMAXPS  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPS     $0x03, Y1, Y1, Y2
+	VMAXPS     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPS     $0x03, Y1, Y1, Y2
+	VMAXPS     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func eqF32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func eqF32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·eqF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -221,24 +245,28 @@ TEXT ·eqF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPS  $0x00, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPS  $0x00, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPS     $0x00, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPS     $0x00, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -248,8 +276,8 @@ DATA repeated0000000100000001<>+16(SB)/8, $0x0000000100000001
 DATA repeated0000000100000001<>+24(SB)/8, $0x0000000100000001
 GLOBL repeated0000000100000001<>(SB), RODATA|NOPTR, $32
 
-// func neF32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func neF32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·neF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -261,29 +289,33 @@ TEXT ·neF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPS  $0x04, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPS  $0x04, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPS     $0x04, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPS     $0x04, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func ltF32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func ltF32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·ltF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -295,29 +327,33 @@ TEXT ·ltF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPS  $0x01, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPS  $0x01, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPS     $0x01, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPS     $0x01, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func leF32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func leF32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·leF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -329,29 +365,33 @@ TEXT ·leF32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPS  $0x02, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPS  $0x02, Y1, Y0, Y0
-	VPAND   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPS     $0x02, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPS     $0x02, Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func canonicalF32(arguments *[9]int)
-// Requires: AVX
+// func canonicalF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·canonicalF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -360,21 +400,25 @@ TEXT ·canonicalF32(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS   (BX), Y0
-	VCMPPS    $0x03, Y0, Y0, Y1
-	VBLENDVPS Y1, repeated7fc000007fc00000<>+0(SB), Y0, Y0
-	VMOVUPS   Y0, (CX)
-	VMOVUPS   32(BX), Y0
-	VCMPPS    $0x03, Y0, Y0, Y1
-	VBLENDVPS Y1, repeated7fc000007fc00000<>+0(SB), Y0, Y0
-	VMOVUPS   Y0, 32(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	ADDQ       R8, DI
+	VMOVUPS    (BX), Y0
+	VCMPPS     $0x03, Y0, Y0, Y1
+	VBLENDVPS  Y1, repeated7fc000007fc00000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VCMPPS     $0x03, Y0, Y0, Y1
+	VBLENDVPS  Y1, repeated7fc000007fc00000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -1112,8 +1156,8 @@ vector:
 	VZEROUPPER
 	RET
 
-// func addF64(arguments *[9]int)
-// Requires: AVX
+// func addF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·addF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1125,31 +1169,36 @@ TEXT ·addF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VADDPD  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VADDPD  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VADDPD  64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VADDPD  96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VADDPD     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VADDPD     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VADDPD     64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VADDPD     96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func subF64(arguments *[9]int)
-// Requires: AVX
+// func subF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·subF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1161,31 +1210,36 @@ TEXT ·subF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VSUBPD  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VSUBPD  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VSUBPD  64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VSUBPD  96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VSUBPD     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VSUBPD     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VSUBPD     64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VSUBPD     96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func mulF64(arguments *[9]int)
-// Requires: AVX
+// func mulF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·mulF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1197,31 +1251,36 @@ TEXT ·mulF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMULPD  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMULPD  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VMULPD  64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VMULPD  96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMULPD     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMULPD     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMULPD     64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMULPD     96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func divF64(arguments *[9]int)
-// Requires: AVX
+// func divF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·divF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1233,31 +1292,36 @@ TEXT ·divF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VDIVPD  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VDIVPD  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VDIVPD  64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VDIVPD  96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VDIVPD     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VDIVPD     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VDIVPD     64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VDIVPD     96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func minF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func minF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·minF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1269,43 +1333,48 @@ TEXT ·minF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMINPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMINPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VMOVUPS 64(DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMINPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VMOVUPS 96(DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMINPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMINPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMINPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMOVUPS    64(DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMINPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMOVUPS    96(DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMINPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func maxF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func maxF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·maxF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1317,43 +1386,48 @@ TEXT ·maxF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VMOVUPS (DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMAXPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VMOVUPS 32(DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMAXPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VMOVUPS 64(DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMAXPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VMOVUPS 96(DI), Y1
-	VCMPPD  $0x03, Y1, Y1, Y2
-	VMAXPD  Y0, Y1, Y0
-	VPOR    Y2, Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMAXPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMAXPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMOVUPS    64(DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMAXPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMOVUPS    96(DI), Y1
+	VCMPPD     $0x03, Y1, Y1, Y2
+	VMAXPD     Y0, Y1, Y0
+	VPOR       Y2, Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func eqF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func eqF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·eqF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1365,9 +1439,14 @@ TEXT ·eqF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VCMPPD       $0x00, Y1, Y0, Y0
@@ -1404,8 +1483,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func neF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func neF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·neF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1417,9 +1496,14 @@ TEXT ·neF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VCMPPD       $0x04, Y1, Y0, Y0
@@ -1456,8 +1540,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func ltF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func ltF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·ltF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1469,9 +1553,14 @@ TEXT ·ltF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VCMPPD       $0x01, Y1, Y0, Y0
@@ -1508,8 +1597,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func leF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func leF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·leF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1521,9 +1610,14 @@ TEXT ·leF64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VCMPPD       $0x02, Y1, Y0, Y0
@@ -1560,8 +1654,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func canonicalF64(arguments *[9]int)
-// Requires: AVX
+// func canonicalF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·canonicalF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -1570,29 +1664,34 @@ TEXT ·canonicalF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS   (BX), Y0
-	VCMPPD    $0x03, Y0, Y0, Y1
-	VBLENDVPD Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   Y0, (CX)
-	VMOVUPS   32(BX), Y0
-	VCMPPD    $0x03, Y0, Y0, Y1
-	VBLENDVPD Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   Y0, 32(CX)
-	VMOVUPS   64(BX), Y0
-	VCMPPD    $0x03, Y0, Y0, Y1
-	VBLENDVPD Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   Y0, 64(CX)
-	VMOVUPS   96(BX), Y0
-	VCMPPD    $0x03, Y0, Y0, Y1
-	VBLENDVPD Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VMOVUPS    (BX), Y0
+	VCMPPD     $0x03, Y0, Y0, Y1
+	VBLENDVPD  Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VCMPPD     $0x03, Y0, Y0, Y1
+	VBLENDVPD  Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VCMPPD     $0x03, Y0, Y0, Y1
+	VBLENDVPD  Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VCMPPD     $0x03, Y0, Y0, Y1
+	VBLENDVPD  Y1, repeated7ff8000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -2318,8 +2417,8 @@ vector:
 	VZEROUPPER
 	RET
 
-// func addI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func addI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·addI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2331,25 +2430,29 @@ TEXT ·addI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPADDD  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPADDD  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPADDD     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPADDD     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func subI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func subI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·subI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2361,25 +2464,29 @@ TEXT ·subI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSUBD  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSUBD  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSUBD     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSUBD     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func andI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func andI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·andI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2391,25 +2498,29 @@ TEXT ·andI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPAND   (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPAND   32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPAND      (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPAND      32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func orI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func orI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·orI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2421,25 +2532,29 @@ TEXT ·orI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPOR    (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPOR    32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPOR       (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPOR       32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func xorI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func xorI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·xorI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2451,25 +2566,29 @@ TEXT ·xorI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPXOR   (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPXOR   32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPXOR      (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPXOR      32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func shlI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func shlI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·shlI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2481,25 +2600,29 @@ TEXT ·shlI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSLLVD (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSLLVD 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSLLVD    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSLLVD    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func shrI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func shrI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·shrI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2511,25 +2634,29 @@ TEXT ·shrI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSRLVD (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSRLVD 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSRLVD    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSRLVD    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func eqI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func eqI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·eqI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2541,29 +2668,33 @@ TEXT ·eqI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS  (BX), Y0
-	VMOVUPS  (DI), Y1
-	VPCMPEQD Y1, Y0, Y0
-	VPAND    repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, (CX)
-	VMOVUPS  32(BX), Y0
-	VMOVUPS  32(DI), Y1
-	VPCMPEQD Y1, Y0, Y0
-	VPAND    repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, 32(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	ADDQ     R8, DI
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPCMPEQD   Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPCMPEQD   Y1, Y0, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func neI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func neI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·neI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2575,29 +2706,33 @@ TEXT ·neI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS  (BX), Y0
-	VMOVUPS  (DI), Y1
-	VPCMPEQD Y1, Y0, Y0
-	VPANDN   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, (CX)
-	VMOVUPS  32(BX), Y0
-	VMOVUPS  32(DI), Y1
-	VPCMPEQD Y1, Y0, Y0
-	VPANDN   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, 32(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	ADDQ     R8, DI
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPCMPEQD   Y1, Y0, Y0
+	VPANDN     repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPCMPEQD   Y1, Y0, Y0
+	VPANDN     repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func ltI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func ltI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·ltI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2609,29 +2744,33 @@ TEXT ·ltI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS  (BX), Y0
-	VMOVUPS  (DI), Y1
-	VPCMPGTD Y0, Y1, Y0
-	VPAND    repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, (CX)
-	VMOVUPS  32(BX), Y0
-	VMOVUPS  32(DI), Y1
-	VPCMPGTD Y0, Y1, Y0
-	VPAND    repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, 32(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	ADDQ     R8, DI
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPCMPGTD   Y0, Y1, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPCMPGTD   Y0, Y1, Y0
+	VPAND      repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func leI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func leI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·leI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2643,29 +2782,33 @@ TEXT ·leI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS  (BX), Y0
-	VMOVUPS  (DI), Y1
-	VPCMPGTD Y1, Y0, Y0
-	VPANDN   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, (CX)
-	VMOVUPS  32(BX), Y0
-	VMOVUPS  32(DI), Y1
-	VPCMPGTD Y1, Y0, Y0
-	VPANDN   repeated0000000100000001<>+0(SB), Y0, Y0
-	VMOVUPS  Y0, 32(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	ADDQ     R8, DI
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPCMPGTD   Y1, Y0, Y0
+	VPANDN     repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPCMPGTD   Y1, Y0, Y0
+	VPANDN     repeated0000000100000001<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func addI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func addI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·addI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2677,31 +2820,36 @@ TEXT ·addI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPADDQ  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPADDQ  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPADDQ  64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPADDQ  96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPADDQ     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPADDQ     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPADDQ     64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPADDQ     96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func subI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func subI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·subI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2713,31 +2861,36 @@ TEXT ·subI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSUBQ  (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSUBQ  32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPSUBQ  64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPSUBQ  96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSUBQ     (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSUBQ     32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPSUBQ     64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPSUBQ     96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func andI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func andI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·andI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2749,31 +2902,36 @@ TEXT ·andI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPAND   (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPAND   32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPAND   64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPAND   96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPAND      (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPAND      32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPAND      64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPAND      96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func orI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func orI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·orI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2785,31 +2943,36 @@ TEXT ·orI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPOR    (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPOR    32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPOR    64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPOR    96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPOR       (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPOR       32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPOR       64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPOR       96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func xorI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func xorI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·xorI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2821,31 +2984,36 @@ TEXT ·xorI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPXOR   (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPXOR   32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPXOR   64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPXOR   96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPXOR      (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPXOR      32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPXOR      64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPXOR      96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func shlI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func shlI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·shlI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2857,31 +3025,36 @@ TEXT ·shlI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSLLVQ (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSLLVQ 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPSLLVQ 64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPSLLVQ 96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSLLVQ    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSLLVQ    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPSLLVQ    64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPSLLVQ    96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func shrI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func shrI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·shrI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2893,31 +3066,36 @@ TEXT ·shrI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSRLVQ (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSRLVQ 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPSRLVQ 64(DI), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPSRLVQ 96(DI), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSRLVQ    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSRLVQ    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPSRLVQ    64(DI), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPSRLVQ    96(DI), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func eqI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func eqI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·eqI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2929,9 +3107,14 @@ TEXT ·eqI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VPCMPEQQ     Y1, Y0, Y0
@@ -2968,8 +3151,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func neI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func neI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·neI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -2981,9 +3164,14 @@ TEXT ·neI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VPCMPEQQ     Y1, Y0, Y0
@@ -3020,8 +3208,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func ltI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func ltI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·ltI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3033,9 +3221,14 @@ TEXT ·ltI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VPCMPGTQ     Y0, Y1, Y0
@@ -3072,8 +3265,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func leI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func leI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·leI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3085,9 +3278,14 @@ TEXT ·leI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (R9)
+	PREFETCHT1   64(R9)
+	ADDQ         R10, R9
 	VMOVUPS      (BX), Y0
 	VMOVUPS      (DI), Y1
 	VPCMPGTQ     Y1, Y0, Y0
@@ -3124,8 +3322,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func mulI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func mulI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·mulI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3137,25 +3335,29 @@ TEXT ·mulI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPMULLD (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPMULLD 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPMULLD    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPMULLD    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func minI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func minI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·minI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3167,25 +3369,29 @@ TEXT ·minI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPMINSD (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPMINSD 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPMINSD    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPMINSD    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func maxI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func maxI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·maxI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3197,25 +3403,29 @@ TEXT ·maxI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPMAXSD (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPMAXSD 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPMAXSD    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPMAXSD    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func sarI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func sarI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·sarI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3227,25 +3437,29 @@ TEXT ·sarI32(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000040, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPSRAVD (DI), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPSRAVD 32(DI), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	ADDQ    R8, DI
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VPSRAVD    (DI), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPSRAVD    32(DI), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func mulI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func mulI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·mulI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3257,63 +3471,68 @@ TEXT ·mulI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS  (BX), Y0
-	VMOVUPS  (DI), Y1
-	VPSRLQ   $0x20, Y0, Y2
-	VPMULUDQ Y2, Y1, Y2
-	VPSRLQ   $0x20, Y1, Y3
-	VPMULUDQ Y3, Y0, Y3
-	VPADDQ   Y2, Y3, Y2
-	VPSLLQ   $0x20, Y2, Y2
-	VPMULUDQ Y0, Y1, Y0
-	VPADDQ   Y2, Y0, Y0
-	VMOVUPS  Y0, (CX)
-	VMOVUPS  32(BX), Y0
-	VMOVUPS  32(DI), Y1
-	VPSRLQ   $0x20, Y0, Y2
-	VPMULUDQ Y2, Y1, Y2
-	VPSRLQ   $0x20, Y1, Y3
-	VPMULUDQ Y3, Y0, Y3
-	VPADDQ   Y2, Y3, Y2
-	VPSLLQ   $0x20, Y2, Y2
-	VPMULUDQ Y0, Y1, Y0
-	VPADDQ   Y2, Y0, Y0
-	VMOVUPS  Y0, 32(CX)
-	VMOVUPS  64(BX), Y0
-	VMOVUPS  64(DI), Y1
-	VPSRLQ   $0x20, Y0, Y2
-	VPMULUDQ Y2, Y1, Y2
-	VPSRLQ   $0x20, Y1, Y3
-	VPMULUDQ Y3, Y0, Y3
-	VPADDQ   Y2, Y3, Y2
-	VPSLLQ   $0x20, Y2, Y2
-	VPMULUDQ Y0, Y1, Y0
-	VPADDQ   Y2, Y0, Y0
-	VMOVUPS  Y0, 64(CX)
-	VMOVUPS  96(BX), Y0
-	VMOVUPS  96(DI), Y1
-	VPSRLQ   $0x20, Y0, Y2
-	VPMULUDQ Y2, Y1, Y2
-	VPSRLQ   $0x20, Y1, Y3
-	VPMULUDQ Y3, Y0, Y3
-	VPADDQ   Y2, Y3, Y2
-	VPSLLQ   $0x20, Y2, Y2
-	VPMULUDQ Y0, Y1, Y0
-	VPADDQ   Y2, Y0, Y0
-	VMOVUPS  Y0, 96(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	ADDQ     R8, DI
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPSRLQ     $0x20, Y0, Y2
+	VPMULUDQ   Y2, Y1, Y2
+	VPSRLQ     $0x20, Y1, Y3
+	VPMULUDQ   Y3, Y0, Y3
+	VPADDQ     Y2, Y3, Y2
+	VPSLLQ     $0x20, Y2, Y2
+	VPMULUDQ   Y0, Y1, Y0
+	VPADDQ     Y2, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPSRLQ     $0x20, Y0, Y2
+	VPMULUDQ   Y2, Y1, Y2
+	VPSRLQ     $0x20, Y1, Y3
+	VPMULUDQ   Y3, Y0, Y3
+	VPADDQ     Y2, Y3, Y2
+	VPSLLQ     $0x20, Y2, Y2
+	VPMULUDQ   Y0, Y1, Y0
+	VPADDQ     Y2, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMOVUPS    64(DI), Y1
+	VPSRLQ     $0x20, Y0, Y2
+	VPMULUDQ   Y2, Y1, Y2
+	VPSRLQ     $0x20, Y1, Y3
+	VPMULUDQ   Y3, Y0, Y3
+	VPADDQ     Y2, Y3, Y2
+	VPSLLQ     $0x20, Y2, Y2
+	VPMULUDQ   Y0, Y1, Y0
+	VPADDQ     Y2, Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMOVUPS    96(DI), Y1
+	VPSRLQ     $0x20, Y0, Y2
+	VPMULUDQ   Y2, Y1, Y2
+	VPSRLQ     $0x20, Y1, Y3
+	VPMULUDQ   Y3, Y0, Y3
+	VPADDQ     Y2, Y3, Y2
+	VPSLLQ     $0x20, Y2, Y2
+	VPMULUDQ   Y0, Y1, Y0
+	VPADDQ     Y2, Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func minI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func minI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·minI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3325,39 +3544,44 @@ TEXT ·minI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS   (BX), Y0
-	VMOVUPS   (DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y1, Y0, Y0
-	VMOVUPS   Y0, (CX)
-	VMOVUPS   32(BX), Y0
-	VMOVUPS   32(DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y1, Y0, Y0
-	VMOVUPS   Y0, 32(CX)
-	VMOVUPS   64(BX), Y0
-	VMOVUPS   64(DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y1, Y0, Y0
-	VMOVUPS   Y0, 64(CX)
-	VMOVUPS   96(BX), Y0
-	VMOVUPS   96(DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y1, Y0, Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	ADDQ      R8, DI
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y1, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y1, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMOVUPS    64(DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y1, Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMOVUPS    96(DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y1, Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func maxI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func maxI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·maxI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3369,39 +3593,44 @@ TEXT ·maxI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS   (BX), Y0
-	VMOVUPS   (DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y0, Y1, Y0
-	VMOVUPS   Y0, (CX)
-	VMOVUPS   32(BX), Y0
-	VMOVUPS   32(DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y0, Y1, Y0
-	VMOVUPS   Y0, 32(CX)
-	VMOVUPS   64(BX), Y0
-	VMOVUPS   64(DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y0, Y1, Y0
-	VMOVUPS   Y0, 64(CX)
-	VMOVUPS   96(BX), Y0
-	VMOVUPS   96(DI), Y1
-	VPCMPGTQ  Y1, Y0, Y2
-	VBLENDVPD Y2, Y0, Y1, Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	ADDQ      R8, DI
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y0, Y1, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y0, Y1, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMOVUPS    64(DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y0, Y1, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMOVUPS    96(DI), Y1
+	VPCMPGTQ   Y1, Y0, Y2
+	VBLENDVPD  Y2, Y0, Y1, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func sarI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func sarI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·sarI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3413,46 +3642,51 @@ TEXT ·sarI64(SB), NOSPLIT, $0-8
 	MOVQ 40(AX), DI
 	MOVQ 48(AX), R8
 	ANDQ $0x00000080, R8
+	MOVQ 72(AX), R9
+	MOVQ 80(AX), R10
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS  (BX), Y0
-	VMOVUPS  (DI), Y1
-	VMOVUPS  repeated0000000000000000<>+0(SB), Y2
-	VPCMPGTQ Y0, Y2, Y2
-	VPXOR    Y2, Y0, Y0
-	VPSRLVQ  Y1, Y0, Y0
-	VPXOR    Y2, Y0, Y0
-	VMOVUPS  Y0, (CX)
-	VMOVUPS  32(BX), Y0
-	VMOVUPS  32(DI), Y1
-	VMOVUPS  repeated0000000000000000<>+0(SB), Y2
-	VPCMPGTQ Y0, Y2, Y2
-	VPXOR    Y2, Y0, Y0
-	VPSRLVQ  Y1, Y0, Y0
-	VPXOR    Y2, Y0, Y0
-	VMOVUPS  Y0, 32(CX)
-	VMOVUPS  64(BX), Y0
-	VMOVUPS  64(DI), Y1
-	VMOVUPS  repeated0000000000000000<>+0(SB), Y2
-	VPCMPGTQ Y0, Y2, Y2
-	VPXOR    Y2, Y0, Y0
-	VPSRLVQ  Y1, Y0, Y0
-	VPXOR    Y2, Y0, Y0
-	VMOVUPS  Y0, 64(CX)
-	VMOVUPS  96(BX), Y0
-	VMOVUPS  96(DI), Y1
-	VMOVUPS  repeated0000000000000000<>+0(SB), Y2
-	VPCMPGTQ Y0, Y2, Y2
-	VPXOR    Y2, Y0, Y0
-	VPSRLVQ  Y1, Y0, Y0
-	VPXOR    Y2, Y0, Y0
-	VMOVUPS  Y0, 96(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	ADDQ     R8, DI
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (R9)
+	PREFETCHT1 64(R9)
+	ADDQ       R10, R9
+	VMOVUPS    (BX), Y0
+	VMOVUPS    (DI), Y1
+	VMOVUPS    repeated0000000000000000<>+0(SB), Y2
+	VPCMPGTQ   Y0, Y2, Y2
+	VPXOR      Y2, Y0, Y0
+	VPSRLVQ    Y1, Y0, Y0
+	VPXOR      Y2, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VMOVUPS    32(DI), Y1
+	VMOVUPS    repeated0000000000000000<>+0(SB), Y2
+	VPCMPGTQ   Y0, Y2, Y2
+	VPXOR      Y2, Y0, Y0
+	VPSRLVQ    Y1, Y0, Y0
+	VPXOR      Y2, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VMOVUPS    64(DI), Y1
+	VMOVUPS    repeated0000000000000000<>+0(SB), Y2
+	VPCMPGTQ   Y0, Y2, Y2
+	VPXOR      Y2, Y0, Y0
+	VPSRLVQ    Y1, Y0, Y0
+	VPXOR      Y2, Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VMOVUPS    96(DI), Y1
+	VMOVUPS    repeated0000000000000000<>+0(SB), Y2
+	VPCMPGTQ   Y0, Y2, Y2
+	VPXOR      Y2, Y0, Y0
+	VPSRLVQ    Y1, Y0, Y0
+	VPXOR      Y2, Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -3462,8 +3696,8 @@ DATA repeated0000000000000000<>+16(SB)/8, $0x0000000000000000
 DATA repeated0000000000000000<>+24(SB)/8, $0x0000000000000000
 GLOBL repeated0000000000000000<>(SB), RODATA|NOPTR, $32
 
-// func select32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func select32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·select32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3478,30 +3712,34 @@ TEXT ·select32(SB), NOSPLIT, $0-8
 	MOVQ 56(AX), R9
 	MOVQ 64(AX), R10
 	ANDQ $0x00000040, R10
+	MOVQ 72(AX), R11
+	MOVQ 80(AX), R12
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS   (BX), Y0
-	VPCMPEQD  repeated0000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   (DI), Y1
-	VBLENDVPS Y0, (R9), Y1, Y0
-	VMOVUPS   Y0, (CX)
-	VMOVUPS   32(BX), Y0
-	VPCMPEQD  repeated0000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   32(DI), Y1
-	VBLENDVPS Y0, 32(R9), Y1, Y0
-	VMOVUPS   Y0, 32(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	ADDQ      R8, DI
-	ADDQ      R10, R9
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (R11)
+	ADDQ       R12, R11
+	VMOVUPS    (BX), Y0
+	VPCMPEQD   repeated0000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    (DI), Y1
+	VBLENDVPS  Y0, (R9), Y1, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPCMPEQD   repeated0000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    32(DI), Y1
+	VBLENDVPS  Y0, 32(R9), Y1, Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	ADDQ       R10, R9
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func select64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func select64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·select64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3516,40 +3754,45 @@ TEXT ·select64(SB), NOSPLIT, $0-8
 	MOVQ 56(AX), R9
 	MOVQ 64(AX), R10
 	ANDQ $0x00000080, R10
+	MOVQ 72(AX), R11
+	MOVQ 80(AX), R12
 	MOVQ (AX), AX
 
 group:
-	VPMOVZXDQ (BX), Y0
-	VPCMPEQQ  repeated0000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   (DI), Y1
-	VBLENDVPD Y0, (R9), Y1, Y0
-	VMOVUPS   Y0, (CX)
-	VPMOVZXDQ 16(BX), Y0
-	VPCMPEQQ  repeated0000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   32(DI), Y1
-	VBLENDVPD Y0, 32(R9), Y1, Y0
-	VMOVUPS   Y0, 32(CX)
-	VPMOVZXDQ 32(BX), Y0
-	VPCMPEQQ  repeated0000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   64(DI), Y1
-	VBLENDVPD Y0, 64(R9), Y1, Y0
-	VMOVUPS   Y0, 64(CX)
-	VPMOVZXDQ 48(BX), Y0
-	VPCMPEQQ  repeated0000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS   96(DI), Y1
-	VBLENDVPD Y0, 96(R9), Y1, Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	ADDQ      R8, DI
-	ADDQ      R10, R9
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (R11)
+	PREFETCHT1 64(R11)
+	ADDQ       R12, R11
+	VPMOVZXDQ  (BX), Y0
+	VPCMPEQQ   repeated0000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    (DI), Y1
+	VBLENDVPD  Y0, (R9), Y1, Y0
+	VMOVUPS    Y0, (CX)
+	VPMOVZXDQ  16(BX), Y0
+	VPCMPEQQ   repeated0000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    32(DI), Y1
+	VBLENDVPD  Y0, 32(R9), Y1, Y0
+	VMOVUPS    Y0, 32(CX)
+	VPMOVZXDQ  32(BX), Y0
+	VPCMPEQQ   repeated0000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    64(DI), Y1
+	VBLENDVPD  Y0, 64(R9), Y1, Y0
+	VMOVUPS    Y0, 64(CX)
+	VPMOVZXDQ  48(BX), Y0
+	VPCMPEQQ   repeated0000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    96(DI), Y1
+	VBLENDVPD  Y0, 96(R9), Y1, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	ADDQ       R8, DI
+	ADDQ       R10, R9
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fromU8(arguments *[9]int)
-// Requires: AVX, AVX2
+// func fromU8(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·fromU8(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3558,22 +3801,26 @@ TEXT ·fromU8(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000010, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VPMOVZXBD (BX), Y0
-	VMOVUPS   Y0, (CX)
-	VPMOVZXBD 8(BX), Y0
-	VMOVUPS   Y0, 32(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	ADDQ       R8, DI
+	VPMOVZXBD  (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VPMOVZXBD  8(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fromI32toI64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func fromI32toI64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·fromI32toI64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3582,26 +3829,31 @@ TEXT ·fromI32toI64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VPMOVSXDQ (BX), Y0
-	VMOVUPS   Y0, (CX)
-	VPMOVSXDQ 16(BX), Y0
-	VMOVUPS   Y0, 32(CX)
-	VPMOVSXDQ 32(BX), Y0
-	VMOVUPS   Y0, 64(CX)
-	VPMOVSXDQ 48(BX), Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VPMOVSXDQ  (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VPMOVSXDQ  16(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VPMOVSXDQ  32(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VPMOVSXDQ  48(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fromI32toF32(arguments *[9]int)
-// Requires: AVX
+// func fromI32toF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·fromI32toF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3610,22 +3862,26 @@ TEXT ·fromI32toF32(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VCVTDQ2PS (BX), Y0
-	VMOVUPS   Y0, (CX)
-	VCVTDQ2PS 32(BX), Y0
-	VMOVUPS   Y0, 32(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	ADDQ       R8, DI
+	VCVTDQ2PS  (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VCVTDQ2PS  32(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fromI32toF64(arguments *[9]int)
-// Requires: AVX
+// func fromI32toF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·fromI32toF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3634,26 +3890,31 @@ TEXT ·fromI32toF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VCVTDQ2PD (BX), Y0
-	VMOVUPS   Y0, (CX)
-	VCVTDQ2PD 16(BX), Y0
-	VMOVUPS   Y0, 32(CX)
-	VCVTDQ2PD 32(BX), Y0
-	VMOVUPS   Y0, 64(CX)
-	VCVTDQ2PD 48(BX), Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VCVTDQ2PD  (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VCVTDQ2PD  16(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VCVTDQ2PD  32(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VCVTDQ2PD  48(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fromF32toF64(arguments *[9]int)
-// Requires: AVX
+// func fromF32toF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·fromF32toF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3662,26 +3923,31 @@ TEXT ·fromF32toF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VCVTPS2PD (BX), Y0
-	VMOVUPS   Y0, (CX)
-	VCVTPS2PD 16(BX), Y0
-	VMOVUPS   Y0, 32(CX)
-	VCVTPS2PD 32(BX), Y0
-	VMOVUPS   Y0, 64(CX)
-	VCVTPS2PD 48(BX), Y0
-	VMOVUPS   Y0, 96(CX)
-	ADDQ      DX, CX
-	ADDQ      SI, BX
-	SUBQ      $0x10, AX
-	JG        group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VCVTPS2PD  (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VCVTPS2PD  16(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VCVTPS2PD  32(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VCVTPS2PD  48(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fromF64toF32(arguments *[9]int)
-// Requires: AVX
+// func fromF64toF32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·fromF64toF32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3690,9 +3956,14 @@ TEXT ·fromF64toF32(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
 	VCVTPD2PSY (BX), X0
 	VMOVUPS    X0, (CX)
 	VCVTPD2PSY 32(BX), X0
@@ -3708,8 +3979,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func fromI64toI32(arguments *[9]int)
-// Requires: AVX
+// func fromI64toI32(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·fromI64toI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3718,9 +3989,14 @@ TEXT ·fromI64toI32(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (DI)
+	PREFETCHT1   64(DI)
+	ADDQ         R8, DI
 	VMOVUPS      (BX), Y0
 	VEXTRACTF128 $0x01, Y0, X1
 	VSHUFPS      $0x88, X1, X0, X0
@@ -3744,8 +4020,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func toU8(arguments *[9]int)
-// Requires: AVX, AVX2
+// func toU8(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·toU8(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3754,9 +4030,13 @@ TEXT ·toU8(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1   (DI)
+	ADDQ         R8, DI
 	VMOVUPS      repeated000000ff000000ff<>+0(SB), Y0
 	VPAND        (BX), Y0, Y0
 	VEXTRACTF128 $0x01, Y0, X1
@@ -3782,8 +4062,8 @@ DATA repeated000000ff000000ff<>+16(SB)/8, $0x000000ff000000ff
 DATA repeated000000ff000000ff<>+24(SB)/8, $0x000000ff000000ff
 GLOBL repeated000000ff000000ff<>(SB), RODATA|NOPTR, $32
 
-// func fromF32toI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func fromF32toI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·fromF32toI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3792,9 +4072,13 @@ TEXT ·fromF32toI32(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000040, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1 (DI)
+	ADDQ       R8, DI
 	VMOVUPS    (BX), Y0
 	VCMPPS     $0x00, Y0, Y0, Y1
 	VPAND      Y0, Y1, Y0
@@ -3824,8 +4108,8 @@ DATA repeated4f0000004f000000<>+16(SB)/8, $0x4f0000004f000000
 DATA repeated4f0000004f000000<>+24(SB)/8, $0x4f0000004f000000
 GLOBL repeated4f0000004f000000<>(SB), RODATA|NOPTR, $32
 
-// func fromF64toI32(arguments *[9]int)
-// Requires: AVX, AVX2
+// func fromF64toI32(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·fromF64toI32(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3834,9 +4118,14 @@ TEXT ·fromF64toI32(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1  (DI)
+	PREFETCHT1  64(DI)
+	ADDQ        R8, DI
 	VMOVUPS     (BX), Y0
 	VCMPPD      $0x00, Y0, Y0, Y1
 	VPAND       Y0, Y1, Y0
@@ -3874,8 +4163,8 @@ DATA repeated41dfffffffc00000<>+16(SB)/8, $0x41dfffffffc00000
 DATA repeated41dfffffffc00000<>+24(SB)/8, $0x41dfffffffc00000
 GLOBL repeated41dfffffffc00000<>(SB), RODATA|NOPTR, $32
 
-// func fromI64toF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func fromI64toF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·fromI64toF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3884,45 +4173,50 @@ TEXT ·fromI64toF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPAND   repeated00000000ffffffff<>+0(SB), Y0, Y1
-	VPOR    repeated4330000000000000<>+0(SB), Y1, Y1
-	VPSRLQ  $0x20, Y0, Y0
-	VPXOR   repeated4530000080000000<>+0(SB), Y0, Y0
-	VSUBPD  repeated4530000080100000<>+0(SB), Y0, Y0
-	VADDPD  Y1, Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPAND   repeated00000000ffffffff<>+0(SB), Y0, Y1
-	VPOR    repeated4330000000000000<>+0(SB), Y1, Y1
-	VPSRLQ  $0x20, Y0, Y0
-	VPXOR   repeated4530000080000000<>+0(SB), Y0, Y0
-	VSUBPD  repeated4530000080100000<>+0(SB), Y0, Y0
-	VADDPD  Y1, Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPAND   repeated00000000ffffffff<>+0(SB), Y0, Y1
-	VPOR    repeated4330000000000000<>+0(SB), Y1, Y1
-	VPSRLQ  $0x20, Y0, Y0
-	VPXOR   repeated4530000080000000<>+0(SB), Y0, Y0
-	VSUBPD  repeated4530000080100000<>+0(SB), Y0, Y0
-	VADDPD  Y1, Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPAND   repeated00000000ffffffff<>+0(SB), Y0, Y1
-	VPOR    repeated4330000000000000<>+0(SB), Y1, Y1
-	VPSRLQ  $0x20, Y0, Y0
-	VPXOR   repeated4530000080000000<>+0(SB), Y0, Y0
-	VSUBPD  repeated4530000080100000<>+0(SB), Y0, Y0
-	VADDPD  Y1, Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VMOVUPS    (BX), Y0
+	VPAND      repeated00000000ffffffff<>+0(SB), Y0, Y1
+	VPOR       repeated4330000000000000<>+0(SB), Y1, Y1
+	VPSRLQ     $0x20, Y0, Y0
+	VPXOR      repeated4530000080000000<>+0(SB), Y0, Y0
+	VSUBPD     repeated4530000080100000<>+0(SB), Y0, Y0
+	VADDPD     Y1, Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPAND      repeated00000000ffffffff<>+0(SB), Y0, Y1
+	VPOR       repeated4330000000000000<>+0(SB), Y1, Y1
+	VPSRLQ     $0x20, Y0, Y0
+	VPXOR      repeated4530000080000000<>+0(SB), Y0, Y0
+	VSUBPD     repeated4530000080100000<>+0(SB), Y0, Y0
+	VADDPD     Y1, Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPAND      repeated00000000ffffffff<>+0(SB), Y0, Y1
+	VPOR       repeated4330000000000000<>+0(SB), Y1, Y1
+	VPSRLQ     $0x20, Y0, Y0
+	VPXOR      repeated4530000080000000<>+0(SB), Y0, Y0
+	VSUBPD     repeated4530000080100000<>+0(SB), Y0, Y0
+	VADDPD     Y1, Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPAND      repeated00000000ffffffff<>+0(SB), Y0, Y1
+	VPOR       repeated4330000000000000<>+0(SB), Y1, Y1
+	VPSRLQ     $0x20, Y0, Y0
+	VPXOR      repeated4530000080000000<>+0(SB), Y0, Y0
+	VSUBPD     repeated4530000080100000<>+0(SB), Y0, Y0
+	VADDPD     Y1, Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -3950,8 +4244,8 @@ DATA repeated4530000080100000<>+16(SB)/8, $0x4530000080100000
 DATA repeated4530000080100000<>+24(SB)/8, $0x4530000080100000
 GLOBL repeated4530000080100000<>(SB), RODATA|NOPTR, $32
 
-// func negF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func negF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·negF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3960,25 +4254,30 @@ TEXT ·negF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPXOR   repeated8000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPXOR   repeated8000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPXOR   repeated8000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPXOR   repeated8000000000000000<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VMOVUPS    (BX), Y0
+	VPXOR      repeated8000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPXOR      repeated8000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPXOR      repeated8000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPXOR      repeated8000000000000000<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -3988,8 +4287,8 @@ DATA repeated8000000000000000<>+16(SB)/8, $0x8000000000000000
 DATA repeated8000000000000000<>+24(SB)/8, $0x8000000000000000
 GLOBL repeated8000000000000000<>(SB), RODATA|NOPTR, $32
 
-// func absF64(arguments *[9]int)
-// Requires: AVX, AVX2
+// func absF64(arguments *[11]int)
+// Requires: AVX, AVX2, MMX+
 TEXT ·absF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -3998,25 +4297,30 @@ TEXT ·absF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VMOVUPS (BX), Y0
-	VPAND   repeated7fffffffffffffff<>+0(SB), Y0, Y0
-	VMOVUPS Y0, (CX)
-	VMOVUPS 32(BX), Y0
-	VPAND   repeated7fffffffffffffff<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 32(CX)
-	VMOVUPS 64(BX), Y0
-	VPAND   repeated7fffffffffffffff<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 64(CX)
-	VMOVUPS 96(BX), Y0
-	VPAND   repeated7fffffffffffffff<>+0(SB), Y0, Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VMOVUPS    (BX), Y0
+	VPAND      repeated7fffffffffffffff<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, (CX)
+	VMOVUPS    32(BX), Y0
+	VPAND      repeated7fffffffffffffff<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 32(CX)
+	VMOVUPS    64(BX), Y0
+	VPAND      repeated7fffffffffffffff<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 64(CX)
+	VMOVUPS    96(BX), Y0
+	VPAND      repeated7fffffffffffffff<>+0(SB), Y0, Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
@@ -4026,8 +4330,8 @@ DATA repeated7fffffffffffffff<>+16(SB)/8, $0x7fffffffffffffff
 DATA repeated7fffffffffffffff<>+24(SB)/8, $0x7fffffffffffffff
 GLOBL repeated7fffffffffffffff<>(SB), RODATA|NOPTR, $32
 
-// func sqrtF64(arguments *[9]int)
-// Requires: AVX
+// func sqrtF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·sqrtF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4036,26 +4340,31 @@ TEXT ·sqrtF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VSQRTPD (BX), Y0
-	VMOVUPS Y0, (CX)
-	VSQRTPD 32(BX), Y0
-	VMOVUPS Y0, 32(CX)
-	VSQRTPD 64(BX), Y0
-	VMOVUPS Y0, 64(CX)
-	VSQRTPD 96(BX), Y0
-	VMOVUPS Y0, 96(CX)
-	ADDQ    DX, CX
-	ADDQ    SI, BX
-	SUBQ    $0x10, AX
-	JG      group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VSQRTPD    (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VSQRTPD    32(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VSQRTPD    64(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VSQRTPD    96(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func roundF64(arguments *[9]int)
-// Requires: AVX
+// func roundF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·roundF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4064,26 +4373,31 @@ TEXT ·roundF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VROUNDPD $0x00, (BX), Y0
-	VMOVUPS  Y0, (CX)
-	VROUNDPD $0x00, 32(BX), Y0
-	VMOVUPS  Y0, 32(CX)
-	VROUNDPD $0x00, 64(BX), Y0
-	VMOVUPS  Y0, 64(CX)
-	VROUNDPD $0x00, 96(BX), Y0
-	VMOVUPS  Y0, 96(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VROUNDPD   $0x00, (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VROUNDPD   $0x00, 32(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VROUNDPD   $0x00, 64(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VROUNDPD   $0x00, 96(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func floorF64(arguments *[9]int)
-// Requires: AVX
+// func floorF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·floorF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4092,26 +4406,31 @@ TEXT ·floorF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VROUNDPD $0x01, (BX), Y0
-	VMOVUPS  Y0, (CX)
-	VROUNDPD $0x01, 32(BX), Y0
-	VMOVUPS  Y0, 32(CX)
-	VROUNDPD $0x01, 64(BX), Y0
-	VMOVUPS  Y0, 64(CX)
-	VROUNDPD $0x01, 96(BX), Y0
-	VMOVUPS  Y0, 96(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VROUNDPD   $0x01, (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VROUNDPD   $0x01, 32(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VROUNDPD   $0x01, 64(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VROUNDPD   $0x01, 96(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func ceilF64(arguments *[9]int)
-// Requires: AVX
+// func ceilF64(arguments *[11]int)
+// Requires: AVX, MMX+
 TEXT ·ceilF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4120,26 +4439,31 @@ TEXT ·ceilF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
 	MOVQ (AX), AX
 
 group:
-	VROUNDPD $0x02, (BX), Y0
-	VMOVUPS  Y0, (CX)
-	VROUNDPD $0x02, 32(BX), Y0
-	VMOVUPS  Y0, 32(CX)
-	VROUNDPD $0x02, 64(BX), Y0
-	VMOVUPS  Y0, 64(CX)
-	VROUNDPD $0x02, 96(BX), Y0
-	VMOVUPS  Y0, 96(CX)
-	ADDQ     DX, CX
-	ADDQ     SI, BX
-	SUBQ     $0x10, AX
-	JG       group
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VROUNDPD   $0x02, (BX), Y0
+	VMOVUPS    Y0, (CX)
+	VROUNDPD   $0x02, 32(BX), Y0
+	VMOVUPS    Y0, 32(CX)
+	VROUNDPD   $0x02, 64(BX), Y0
+	VMOVUPS    Y0, 64(CX)
+	VROUNDPD   $0x02, 96(BX), Y0
+	VMOVUPS    Y0, 96(CX)
+	ADDQ       DX, CX
+	ADDQ       SI, BX
+	SUBQ       $0x10, AX
+	JG         group
 	VZEROUPPER
 	RET
 
-// func fmaF64(arguments *[9]int)
-// Requires: AVX, FMA3
+// func fmaF64(arguments *[11]int)
+// Requires: AVX, FMA3, MMX+
 TEXT ·fmaF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4154,9 +4478,14 @@ TEXT ·fmaF64(SB), NOSPLIT, $0-8
 	MOVQ 56(AX), R9
 	MOVQ 64(AX), R10
 	ANDQ $0x00000080, R10
+	MOVQ 72(AX), R11
+	MOVQ 80(AX), R12
 	MOVQ (AX), AX
 
 group:
+	PREFETCHT1  (R11)
+	PREFETCHT1  64(R11)
+	ADDQ        R12, R11
 	VMOVUPS     (R9), Y0
 	VMOVUPS     (BX), Y1
 	VFMADD231PD (DI), Y1, Y0
@@ -4182,8 +4511,8 @@ group:
 	VZEROUPPER
 	RET
 
-// func polynomialF64(arguments *[9]int)
-// Requires: AVX, FMA3
+// func polynomialF64(arguments *[11]int)
+// Requires: AVX, FMA3, MMX+
 TEXT ·polynomialF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4192,29 +4521,34 @@ TEXT ·polynomialF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
-	MOVQ (AX), DI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
+	MOVQ (AX), R9
 
 group:
+	PREFETCHT1   (DI)
+	PREFETCHT1   64(DI)
+	ADDQ         R8, DI
 	VMOVUPS      (BX), Y0
 	VMOVUPS      32(BX), Y1
 	VMOVUPS      64(BX), Y2
 	VMOVUPS      96(BX), Y3
-	MOVQ         40(AX), R8
-	MOVQ         48(AX), R9
-	VBROADCASTSD (R8), Y4
-	VBROADCASTSD (R8), Y5
-	VBROADCASTSD (R8), Y6
-	VBROADCASTSD (R8), Y7
-	DECQ         R9
+	MOVQ         40(AX), R10
+	MOVQ         48(AX), R11
+	VBROADCASTSD (R10), Y4
+	VBROADCASTSD (R10), Y5
+	VBROADCASTSD (R10), Y6
+	VBROADCASTSD (R10), Y7
+	DECQ         R11
 
 degree:
-	ADDQ         $0x08, R8
-	VBROADCASTSD (R8), Y8
+	ADDQ         $0x08, R10
+	VBROADCASTSD (R10), Y8
 	VFMADD213PD  Y8, Y0, Y4
 	VFMADD213PD  Y8, Y1, Y5
 	VFMADD213PD  Y8, Y2, Y6
 	VFMADD213PD  Y8, Y3, Y7
-	SUBQ         $0x01, R9
+	SUBQ         $0x01, R11
 	JG           degree
 	VMOVUPS      Y4, (CX)
 	VMOVUPS      Y5, 32(CX)
@@ -4222,13 +4556,13 @@ degree:
 	VMOVUPS      Y7, 96(CX)
 	ADDQ         DX, CX
 	ADDQ         SI, BX
-	SUBQ         $0x10, DI
+	SUBQ         $0x10, R9
 	JG           group
 	VZEROUPPER
 	RET
 
-// func chainF64(arguments *[9]int)
-// Requires: AVX, FMA3
+// func chainF64(arguments *[11]int)
+// Requires: AVX, FMA3, MMX+
 TEXT ·chainF64(SB), NOSPLIT, $0-8
 	MOVQ arguments+0(FP), AX
 	MOVQ 8(AX), CX
@@ -4237,27 +4571,32 @@ TEXT ·chainF64(SB), NOSPLIT, $0-8
 	MOVQ 24(AX), BX
 	MOVQ 32(AX), SI
 	ANDQ $0x00000080, SI
-	MOVQ (AX), DI
+	MOVQ 72(AX), DI
+	MOVQ 80(AX), R8
+	MOVQ (AX), R9
 
 group:
-	VMOVUPS (CX), Y0
-	VMOVUPS 32(CX), Y1
-	VMOVUPS 64(CX), Y2
-	VMOVUPS 96(CX), Y3
-	MOVQ    40(AX), R8
-	MOVQ    56(AX), R9
-	MOVQ    48(AX), R10
+	PREFETCHT1 (DI)
+	PREFETCHT1 64(DI)
+	ADDQ       R8, DI
+	VMOVUPS    (CX), Y0
+	VMOVUPS    32(CX), Y1
+	VMOVUPS    64(CX), Y2
+	VMOVUPS    96(CX), Y3
+	MOVQ       40(AX), R10
+	MOVQ       56(AX), R11
+	MOVQ       48(AX), R12
 
 term:
-	VBROADCASTSD (R9), Y4
-	MOVQ         (R8), R11
-	VFMADD231PD  (BX)(R11*8), Y4, Y0
-	VFMADD231PD  32(BX)(R11*8), Y4, Y1
-	VFMADD231PD  64(BX)(R11*8), Y4, Y2
-	VFMADD231PD  96(BX)(R11*8), Y4, Y3
-	ADDQ         $0x08, R8
-	ADDQ         $0x08, R9
-	SUBQ         $0x01, R10
+	VBROADCASTSD (R11), Y4
+	MOVQ         (R10), R13
+	VFMADD231PD  (BX)(R13*8), Y4, Y0
+	VFMADD231PD  32(BX)(R13*8), Y4, Y1
+	VFMADD231PD  64(BX)(R13*8), Y4, Y2
+	VFMADD231PD  96(BX)(R13*8), Y4, Y3
+	ADDQ         $0x08, R10
+	ADDQ         $0x08, R11
+	SUBQ         $0x01, R12
 	JG           term
 	VMOVUPS      Y0, (CX)
 	VMOVUPS      Y1, 32(CX)
@@ -4265,7 +4604,7 @@ term:
 	VMOVUPS      Y3, 96(CX)
 	ADDQ         DX, CX
 	ADDQ         SI, BX
-	SUBQ         $0x10, DI
+	SUBQ         $0x10, R9
 	JG           group
 	VZEROUPPER
 	RET
