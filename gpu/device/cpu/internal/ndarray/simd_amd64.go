@@ -67,10 +67,12 @@ var simdPrimitives = sync.OnceValue(func() *primitives {
 	p.fma, p.polynomial, p.chain, p.multiplyTile = fmaF64, polynomialF64, chainF64, multiplyTileF64
 	type pass = func(m, s int, x, y, roots *byte)
 	p.transforms[kernel.F32] = transformPrimitives{
-		[...]pass{2: pass2F32, pass3F32, pass4F32, pass5F32}, rotateF32, transposeF32, copyLinesAVX, splitF32, mergeF32, untangleF32,
+		[...]pass{2: pass2F32, pass3F32, pass4F32, pass5F32}, rotateF32, transposeF32,
+		copyLinesAVX, splitF32, mergeF32, untangleF32,
 	}
 	p.transforms[kernel.F64] = transformPrimitives{
-		[...]pass{2: pass2F64, pass3F64, pass4F64, pass5F64}, rotateF64, transposeF64, copyLinesAVX, splitF64, mergeF64, untangleF64,
+		[...]pass{2: pass2F64, pass3F64, pass4F64, pass5F64}, rotateF64, transposeF64,
+		copyLinesAVX, splitF64, mergeF64, untangleF64,
 	}
 	return p
 })
