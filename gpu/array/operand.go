@@ -124,6 +124,9 @@ func (a *Array) typeBeside(t DType) DType {
 // resultType returns the common type of some operands. Those that have their type more firmly decide what the others
 // count as, and so do floats for integers.
 func resultType(arrays ...*Array) DType {
+	if len(arrays) == 2 && arrays[0].dtype == arrays[1].dtype {
+		return arrays[0].dtype
+	}
 	common, isSet := Bool, false
 	for level := typed; level <= goNumber; level++ {
 		for _, isWhole := range [...]bool{false, true} {

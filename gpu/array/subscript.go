@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/lazy"
@@ -54,13 +56,7 @@ func parseIndex(subscripts []subscript, index []Index) []subscript {
 		case *Array:
 			subscripts = append(subscripts, toArray(item))
 		case string:
-			for text := range strings.SplitSeq(strings.TrimSuffix(strings.TrimSpace(item), ","), ",") {
-				parsed, err := parseSubscript(strings.TrimSpace(text))
-				if err != nil {
-					abort.Errorf("index %q: %w", item, err)
-				}
-				subscripts = append(subscripts, parsed)
-			}
+			subscripts = append(subscripts, parseText(item)...)
 		default:
 			position, isNumber := realNumber(item)
 			if !isNumber || !toArray(item).dtype.isInteger() {
@@ -69,6 +65,38 @@ func parseIndex(subscripts []subscript, index []Index) []subscript {
 			subscripts = append(subscripts, int(min(position, End)))
 		}
 	}
+	return subscripts
+}
+
+// A parsedText is an index in Python's syntax with its subscripts.
+type parsedText struct {
+	text       string
+	subscripts []subscript
+}
+
+// parsedTexts is a direct-mapped cache, because a loop uses the same few indices repeatedly.
+var parsedTexts = sync.OnceValue(func() *textCache { return new(textCache) })
+
+type textCache [1 << 8]atomic.Pointer[parsedText]
+
+func parseText(index string) []subscript {
+	var hash uint8
+	for _, c := range []byte(index) {
+		hash = 31*hash + c
+	}
+	slot := &parsedTexts()[hash]
+	if known := slot.Load(); known != nil && known.text == index {
+		return known.subscripts
+	}
+	var subscripts []subscript
+	for text := range strings.SplitSeq(strings.TrimSuffix(strings.TrimSpace(index), ","), ",") {
+		parsed, err := parseSubscript(strings.TrimSpace(text))
+		if err != nil {
+			abort.Errorf("index %q: %w", index, err)
+		}
+		subscripts = append(subscripts, parsed)
+	}
+	slot.Store(&parsedText{index, subscripts})
 	return subscripts
 }
 
