@@ -70,6 +70,9 @@ func (x *reduction[T]) accumulate(w *worker, p *primitives, n int, sums, terms, 
 	}
 }
 
+// prefetchDistance is in bytes, and covers the latency of memory.
+const prefetchDistance = 2048
+
 // rows reduces rows of adjacent elements.
 func (x *reduction[T]) rows(w *worker, lo, hi int) {
 	n, a := int(x.c.N), view{data: x.a, dtype: x.c.A.Type}
@@ -89,6 +92,7 @@ func (x *reduction[T]) rows(w *worker, lo, hi int) {
 			}
 			head := count &^ (lanes - 1)
 			if head > 0 {
+				w.arguments.ahead = prefetch{uintptr(terms.start) + prefetchDistance, lanes * sizeOf[T]()}
 				x.accumulate(w, w.primitives, head, repeating(w.slot(0)), terms, weights)
 			}
 			if head < count {
@@ -123,7 +127,9 @@ func (x *reduction[T]) wideColumns(w *worker, m, first, count int) {
 	_, n, k, _ := x.sizes()
 	a := view{data: x.a, dtype: x.c.A.Type}
 	x.columns(w, m*k+first, count, func(term int) vector {
-		return a.inPlace(w.register(transferRegister), (m*n+term)*k+first, count)
+		position, size := (m*n+term)*k+first, a.dtype.ElementSize()
+		w.arguments.ahead = prefetch{uintptr(whole(a.data).start) + uintptr((position+k)*size), lanes * size}
+		return a.inPlace(w.register(transferRegister), position, count)
 	})
 }
 
