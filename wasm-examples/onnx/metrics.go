@@ -43,7 +43,7 @@ func (t *task) record(position int, outputs []onnx.Tensor) error {
 // report passes a sample's metrics to the node, and returns them as one line, such as {"train":{"loss":0.25}}. JSON has
 // no numbers that are not finite, so those are the strings "NaN", "+Inf" and "-Inf".
 func (t *task) report(outputs []onnx.Tensor) (line []byte, _ error) {
-	values, err := outputs[0].Float32s()
+	values, err := outputs[0].Float64s()
 	if err != nil {
 		return nil, err
 	}
@@ -52,10 +52,14 @@ func (t *task) report(outputs []onnx.Tensor) (line []byte, _ error) {
 	if len(names) != len(values) {
 		return nil, fmt.Errorf("the model has %d metrics, but %d names for them", len(values), len(names))
 	}
+	bits := 32
+	if outputs[0].Type == onnx.Float64 {
+		bits = 64
+	}
 	fields := make([]string, len(names))
 	for i, name := range names {
-		value := float64(values[i])
-		text := strconv.FormatFloat(value, 'g', -1, 32)
+		value := values[i]
+		text := strconv.FormatFloat(value, 'g', -1, bits)
 		if math.IsNaN(value) || math.IsInf(value, 0) {
 			text = quoted(text)
 		}

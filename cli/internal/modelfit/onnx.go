@@ -15,6 +15,7 @@ import (
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/gpu/model/onnx/message"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/market/workload"
@@ -142,6 +143,9 @@ func (d *onnxJob) check(t term.Terminal) error {
 		return term.Usage("meshctl submit MODEL.onnx --input NAME=FILE.npy", "submit: %s", term.Clean(err.Error()))
 	}
 	defer j.Close()
+	if j.Model.NeedsArrayKernels() {
+		d.Needs.Features |= record.FeatureArrayKernels
+	}
 	var problems problemList
 	shapes, sizes := problems.checkSamples(j)
 	if n := j.Count(); int(d.Shards) > n {

@@ -6,7 +6,6 @@ It needs expecttest, and starts a mesh of its own.
 
 Outcomes:  right     the result equals eager's
            refused   idlemesh.Unsupported with a source line, before the upload
-           limit     a float64 beyond float32's range
            accepted  a difference that docs/reference/pytorch-operators.md lists
            FAULT     rejected (a refusal without a source line), wrong (a value, a shape or a type), nonfinite (only
                      where an input or eager's result is NaN or infinite), traceback (not an idlemesh.Error), or
@@ -36,7 +35,7 @@ from opinfo_operators import run_ops
 from processes import temporary_mesh
 
 FAULTS = ("rejected", "wrong", "nonfinite", "traceback", "failed")
-OUTCOMES = ("right", "refused", "limit", "accepted", *FAULTS)
+OUTCOMES = ("right", "refused", "accepted", *FAULTS)
 
 # These operators may differ from PyTorch where an input or its result is infinite or NaN. The reference lists them.
 ACCEPTED_NONFINITE = {

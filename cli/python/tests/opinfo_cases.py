@@ -82,13 +82,15 @@ def eager(case):
     return bool(case.expected) and is_deterministic and all(map(ordinary, case.tensors + case.expected))
 
 
-def mismatch(expected, actual):
+def mismatch(expected, actual, is_precise=False):
     """Returns a mask of the elements that differ by more than rounding."""
     if not expected.is_floating_point():
         return expected != actual
     e, a = expected.double(), actual.double()
     sizes = e[e.isfinite()].abs()
     typical = min(sizes.median().item(), 100) if sizes.numel() else 0
+    if is_precise and expected.dtype is torch.float64:
+        return ~torch.isclose(a, e, 1e-10, 1e-12 + 1e-11 * typical, equal_nan=True)
     rtol = 1e-3 if expected.element_size() > 2 else 2e-2
     return ~torch.isclose(a, e, rtol, 1e-5 + 1e-4 * typical, equal_nan=True)
 
@@ -101,17 +103,12 @@ def judge(case, actual, exact=None):
     for i, (e, a) in enumerate(zip(case.expected, actual)):
         if (e.shape, e.dtype) != (a.shape, a.dtype):
             return "wrong", f"result {i} is {describe(a)}, not {describe(e)}"
-        bad = mismatch(e, a)
+        bad = mismatch(e, a, is_precise=case.suite.startswith("float64"))
         if bad.any() and exact and not case.perturbed and e.dtype == torch.float32:
             with contextlib.suppress(Exception):  # Some operators lack float64.
                 precise = precise or exact()
                 bad &= mismatch(precise[i].float(), a)
         if not bad.any():
-            continue
-        if e.dtype == torch.float64:
-            bad &= ~e.float().isinf()
-        if not bad.any():
-            outcome = outcome if outcome[0] != "right" else ("limit", "")
             continue
         serious = bad & e.isfinite() if case.finite else torch.zeros_like(bad)
         at = (serious if serious.any() else bad).flatten().nonzero()[:3, 0]

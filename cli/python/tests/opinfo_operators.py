@@ -103,7 +103,10 @@ def run_ops(choose, seed, control, count):
             more += [base] * (not all(t.is_contiguous() for t in base.tensors))
             more += [with_values(s, base, v, rng, arity, 5) for s, v in (("nan", [NAN]), ("inf", [INF, -INF]))]
             more += [with_values("wide", base, WIDE, rng, arity, 1)] * (elementwise or isinstance(op, ReductionOpInfo))
-        for suite, dtype in (("int64", torch.int64), ("bool", torch.bool)):
+            for sample in samples_of(op, torch.float64, seed, requires_grad=True)["plain"][:1] * op.supports_autograd:
+                more.append(case := gradient_case(name, op, sample))
+                case.suite = "float64 gradient"
+        for suite, dtype in (("float64", torch.float64), ("int64", torch.int64), ("bool", torch.bool)):
             for sample in samples_of(op, dtype, seed)["plain"][:1]:
                 more.append(case := op_case(suite, name, op, sample))
                 if (

@@ -126,7 +126,7 @@ def test_the_decisions_do_not_depend_on_where_a_run_is_cut():
 
 
 def test_damaged_tensors_are_read_or_refused(tmp_path):
-    records = (contract.TENSOR_HEADER.pack(i, 0, 2) + 2 * contract.AXIS.pack(1) + bytes(4) for i in range(3))
+    records = (contract.TENSOR_HEADER.pack(i, 0, 2, 0) + 2 * contract.AXIS.pack(1) + bytes(4) for i in range(3))
     valid, rng = contract.TENSORS_MAGIC.encode() + b"".join(records), random.Random(0)
     for _ in range(1000):
         data = bytearray(valid[: rng.randint(1, 2 * len(valid))])

@@ -238,23 +238,3 @@ def test_negative_index_counts_from_the_end_where_pytorch_accepts_it():
 
 def quote_of(function, x):
     return idlemesh.map(Expressions({"f": (function,)}), [{"f": [x]}], progress=False).quote
-
-
-@pytest.mark.parametrize(
-    "function",
-    [
-        lambda x: (x - 1.7e9).float(),
-        lambda x: x > 1.7e9,
-        lambda x: x.long(),
-        lambda x: x.float().double().sum().float(),
-        lambda x: x.clone(),
-    ],
-)
-def test_float64_gets_a_warning_with_its_line(function):
-    with pytest.warns(UserWarning, match=r"(?s)float64 as float32.*test_operators.py, line \d+: lambda x"):
-        quote_of(function, torch.rand(4, dtype=torch.float64))
-
-
-@pytest.mark.filterwarnings("error")
-def test_float64_that_is_only_converted_gets_no_warning():
-    quote_of(lambda x: x[1:].float() * 0.1, torch.rand(4, dtype=torch.float64))

@@ -195,8 +195,7 @@ def test_large_integer_is_not_rounded_in_integer_arithmetic():
         return squares(model, x + odd)
 
     batches = [torch.randn(rows, 4) for rows in range(5, 25)]
-    with pytest.raises(idlemesh.Unsupported, match="an integer that differs between steps"):
-        assert_follows_pytorch(nn.Linear(4, 4), loss, batches)
+    assert_follows_pytorch(nn.Linear(4, 4), loss, batches)
 
 
 @pytest.mark.usefixtures("unquoted")

@@ -67,9 +67,10 @@ type Model struct {
 	// Missing lists the operators that the model uses and the runner lacks. Such a model cannot have a session.
 	Missing []string
 
-	source    ops.Source
-	locations []string // sorted; the first is empty and stands for the model file
-	files     []File   // one for each location
+	source     ops.Source
+	inputTypes []array.Type // in which the graph reads the inputs
+	locations  []string     // sorted; the first is empty and stands for the model file
+	files      []File       // one for each location
 }
 
 // Load reads a model. It calls external once for each file of external data, in lexical order, with a path that is
@@ -90,6 +91,9 @@ func Load(file File, external func(location string) (File, error)) (*Model, erro
 		return nil, fmt.Errorf("invalid ONNX model: %w", err)
 	}
 	m := &Model{Inputs: infos(inputs), Outputs: infos(p.Graph.Outputs), Missing: ops.Missing(g), files: []File{file}}
+	for _, input := range inputs {
+		m.inputTypes = append(m.inputTypes, input.Type)
+	}
 	m.source = ops.Source{Graph: g, Vars: vars, Opset: p.Opset, Weight: m.weight}
 	if err := m.openExternal(p.External, external); err != nil {
 		return nil, err
@@ -100,7 +104,7 @@ func Load(file File, external func(location string) (File, error)) (*Model, erro
 func infos(values []proto.ValueInfo) []Info {
 	list := make([]Info, len(values))
 	for i, v := range values {
-		list[i] = Info{Name: v.Name, Type: v.Type}
+		list[i] = Info{Name: v.Name, Type: external(v.Type)}
 		if v.Shape != nil {
 			list[i].Shape = []int{}
 		}
@@ -158,6 +162,9 @@ func (m *Model) checkOperators() error {
 // dot in front.
 func Operators() []string { return ops.Names() }
 
+// NeedsArrayKernels reports whether the model computes with float64, as only a graph from PyTorch does.
+func (m *Model) NeedsArrayKernels() bool { return ops.UsesFloat64(m.source.Graph) }
+
 // HasState reports whether each run depends on the earlier ones through the model's variables, as in training.
 func (m *Model) HasState() bool { return !m.IsScripted() && ops.HasState(m.source.Graph) }
 
@@ -191,7 +198,7 @@ func find(tensors []Tensor, name string) int {
 // admits does not require dimensions with the same symbol to be equal, because exporters reuse symbols carelessly.
 func (i Info) admits(t Tensor) bool {
 	fits := func(want, have int) bool { return want < 0 || want == have }
-	return t.Type == i.Type && (i.Shape == nil || slices.EqualFunc(i.Shape, t.Shape, fits))
+	return external(t.Type) == i.Type && (i.Shape == nil || slices.EqualFunc(i.Shape, t.Shape, fits))
 }
 
 // decode returns the arrays of checked inputs in the model's order.
@@ -199,7 +206,7 @@ func (m *Model) decode(inputs []Tensor) []*array.Array {
 	arrays := make([]*array.Array, len(m.Inputs))
 	for i, want := range m.Inputs {
 		t := inputs[find(inputs, want.Name)]
-		if err := abort.Catch(func() { arrays[i] = array.Decode(t.Type, t.Shape, t.Data) }); err != nil {
+		if err := abort.Catch(func() { arrays[i] = array.Decode(m.inputTypes[i], t.Shape, t.Data) }); err != nil {
 			abort.Errorf("input %q: %w", t.Name, err)
 		}
 	}

@@ -83,7 +83,7 @@ func (s *Session) evaluate(inputs []*array.Array) ([]Tensor, error) {
 			if want.Type.IsFloat() && a.Type.IsFloat() { // Fusion drops casts between floating-point types.
 				a = a.Cast(want.Type)
 			}
-			outputs = append(outputs, Tensor{want.Name, a.Type, slices.Clone(a.Shape), a.Bytes()})
+			outputs = append(outputs, tensorOf(want.Name, a))
 		}
 	})
 	if err != nil {
@@ -119,13 +119,13 @@ func (s *Session) export(
 				abort.On(onDevice(header, elements, 4*uint64(array.Count(shape))))
 				continue
 			}
-			a := s.machine.Export(v)
-			abort.On(f(Tensor{v.Name, a.Type, slices.Clone(a.Shape), a.Bytes()}))
+			abort.On(f(tensorOf(v.Name, s.machine.Export(v))))
 		}
 	})
 }
 
-// A Variable locates a tensor that stays on the device between runs. Its elements are float32 whatever its type.
+// A Variable locates a tensor that stays on the device between runs. Its elements are float32, except that a
+// training job's float64 and its integers of 32 or 64 bits take 8 bytes.
 type Variable struct {
 	Name     string
 	Elements kernel.Operand
@@ -137,7 +137,10 @@ func (v Variable) IsSaved() bool { return !strings.HasPrefix(v.Name, ".") }
 
 // Variables lists the variables that runs have used, sorted by name. The caller may read and write their elements
 // between runs.
-func (s *Session) Variables() []Variable { return locate(s.machine.Variables()) }
+func (s *Session) Variables() []Variable {
+	_ = abort.Catch(s.machine.ShareVariables) // A device that has failed also fails the caller's next access.
+	return locate(s.machine.Variables())
+}
 
 // CreateVariables gives the main graph's variables their initial values, which otherwise the first run does. It leaves
 // existing variables as they are.
@@ -150,8 +153,8 @@ func (s *Session) CreateVariables() error {
 
 func locate(variables []machine.Variable) (all []Variable) {
 	for _, v := range variables {
-		shape, elements, _ := v.Float32s()
-		all = append(all, Variable{v.Name, elements, 4 * uint64(array.Count(shape))})
+		_, elements, _ := v.Float32s()
+		all = append(all, Variable{v.Name, elements, v.Size()})
 	}
 	slices.SortStableFunc(all, func(a, b Variable) int { return strings.Compare(a.Name, b.Name) })
 	return all

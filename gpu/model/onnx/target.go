@@ -44,7 +44,7 @@ func (m *Model) Targets(math kernel.Math, precision kernel.Precision) []Target {
 		all = append(all, Target{Kernels: kernel.LatestVersion, Precision: precision, Backend: "cuda", Math: math})
 	}
 	switch graph := m.source.Graph; {
-	case precision == kernel.Int8Precision:
+	case precision == kernel.Int8Precision || m.NeedsArrayKernels():
 		return all
 	case ops.UsesVersion7(graph):
 		// With version 6, a GPU needs memory for large tiles of attention's scores. A CPU's are small.

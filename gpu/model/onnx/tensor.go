@@ -2,6 +2,7 @@ package onnx
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
@@ -11,7 +12,8 @@ import (
 // method the bytes per element.
 type DataType = array.Type
 
-// These are the supported element types. Every floating-point type is computed as float32.
+// These are the supported element types. Every floating-point type is computed as float32, except for the float64
+// of PyTorch's graphs.
 const (
 	Float32  = array.Float32
 	Float16  = array.Float16
@@ -55,6 +57,33 @@ func FromInt64(name string, shape []int, elements []int64) Tensor {
 func (t Tensor) Float32s() (elements []float32, err error) {
 	err = abort.Catch(func() { elements = array.Decode(t.Type, t.Shape, t.Data).Cast(Float32).F })
 	return elements, err
+}
+
+// Float64s returns the elements converted to float64.
+func (t Tensor) Float64s() (elements []float64, err error) {
+	stored := t.Type
+	if stored == Float64 {
+		stored = array.Double
+	}
+	err = abort.Catch(func() {
+		a := array.Decode(stored, t.Shape, t.Data)
+		for i := range a.Len() {
+			elements = append(elements, a.At(i))
+		}
+	})
+	return elements, err
+}
+
+// external returns the type that stands for t outside the runner.
+func external(t array.Type) DataType {
+	if t == array.Double {
+		return Float64
+	}
+	return t
+}
+
+func tensorOf(name string, a *array.Array) Tensor {
+	return Tensor{name, external(a.Type), slices.Clone(a.Shape), a.Bytes()}
 }
 
 // Int64s returns the elements converted to int64.

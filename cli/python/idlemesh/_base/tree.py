@@ -32,10 +32,10 @@ def is_sentence_encoder(x: Any) -> bool:
 
 
 def to_numpy(x: Any) -> Array:
-    """Returns a tensor's elements. The mesh computes every floating-point type as float32."""
+    """Returns a tensor's elements. The mesh computes 16-bit floating-point types as float32."""
     if isinstance(x, np.ndarray):
-        return x.astype(np.float32) if x.dtype.kind == "f" and x.dtype != np.float32 else x
-    array: Array = (x.float() if x.is_floating_point() else x).detach().cpu().numpy()
+        return x.astype(np.float32) if x.dtype == np.float16 else x
+    array: Array = (x.float() if x.is_floating_point() and x.element_size() < 4 else x).detach().cpu().numpy()
     return array
 
 

@@ -177,7 +177,7 @@ class WhileRecording(OnCPU):
         if self._recorder.is_known(tensor) or tensor.dtype is torch.bool or tensor.numel() != 1:
             return tensor.item()
         number: Any = tensor.detach().reshape(()).clone()
-        number = number.float() if number.is_floating_point() else number
+        number = number.float() if number.is_floating_point() and number.element_size() < 4 else number
         number.is_number = True
         return number
 

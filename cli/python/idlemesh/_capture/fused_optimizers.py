@@ -72,7 +72,8 @@ def is_fused(x: Any) -> bool:
     is_overridden |= own_step is not None and not hasattr(own_step, "_wrapped_by_lr_sched")
     has_hooks = x._optimizer_step_pre_hooks or x._optimizer_step_post_hooks
     has_options = any(group.get(option) for group in x.param_groups for option in _UNFUSED_OPTIONS)
-    return not (is_overridden or has_hooks or has_options)
+    has_float64 = any(p.dtype is torch.float64 for group in x.param_groups for p in group["params"])
+    return not (is_overridden or has_hooks or has_options or has_float64)
 
 
 class Method(NamedTuple):

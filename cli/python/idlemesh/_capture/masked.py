@@ -145,9 +145,12 @@ def _reduce(name: str, x: Masked) -> Any:
         return x
     if name == "mean":
         count = x.mask.sum() * math.prod(x.rows.shape[1:])
-        return (x.filled(0).float().sum() / count).to(x.dtype) if x.is_floating_point() else NotImplemented
-    if name in ("max", "min") and not x.is_floating_point():
-        return NotImplemented
+        precise = torch.promote_types(x.dtype, torch.float32)
+        return (x.filled(0).to(precise).sum() / count).to(x.dtype) if x.is_floating_point() else NotImplemented
+    if name in ("max", "min"):
+        if not x.is_floating_point():
+            return NotImplemented
+        torch._assert_async(x.mask.any(), f"{name}() of a selection needs at least one element, but its mask is all false")
     neutral = {"sum": 0, "any": 0, "all": 1, "max": -math.inf, "min": math.inf}[name]
     return getattr(x.filled(neutral), name)()
 

@@ -165,7 +165,7 @@ class Recorder(TorchDispatchMode):
         self._history = history
         self._signatures = history.signatures
         self._operands: list[int] = []
-        # Integers of any size are lifted. HostValues refuses one that varies and that float32 would round. The encoder
+        # Integers of any size are lifted. HostValues refuses one that varies and that float64 would round. The encoder
         # has only a weak reference to the recorder, because a cycle would keep the recorder's tensors alive.
         note_operand = functools.partial(Recorder._note_operand, weakref.proxy(self))
         self._encoder = CallEncoder(Placeholder, note_operand, lift_limit=math.inf)

@@ -3,6 +3,8 @@
 Compiling a graph for each value would be far too slow. The scalars and the constant tensors that have varied so far are
 therefore packed into one float32 vector for each step, the *host values*. A *slot* is a position in that vector. A
 number that has never varied stays a constant of the graph.
+
+A *wide* number is a float64, or an integer that float32 would round. It takes one slot for each 16 of its 64 bits.
 """
 
 import functools
@@ -19,7 +21,9 @@ from .._base.errors import Unsupported
 from .._base.tree import Array, to_numpy
 from .recording import Recording, arguments
 
-LARGEST_EXACT_INTEGER = 2**24  # The device computes in float32, which rounds larger integers.
+LARGEST_EXACT_INTEGER = 2**24  # A float32 rounds larger integers.
+_LARGEST_SCALAR = 2**53 - 1  # A step's scalars are float64.
+LIMBS, LIMB_BITS = 4, 16
 
 
 def _scaled(x: Any, factor: Any) -> Any:
@@ -112,7 +116,7 @@ class StepValues:
     positions: bytes
     """For each scalar, its index in distinct, as int32. distinct holds float64."""
     constants: tuple[tuple[int, bytes], ...]
-    """The index and the float32 elements of each constant that differs from that of the first recording."""
+    """The index and the elements of each constant that differs from that of the first recording."""
 
     def scalars(self) -> Array:
         return np.frombuffer(self.distinct, np.float64)[np.frombuffer(self.positions, np.int32)]
@@ -126,6 +130,9 @@ class Slots(NamedTuple):
     constants: tuple[tuple[int, int], ...]
     """Pairs of an index into Recording.constants and the position of the first element."""
     size: int
+    wide_scalars: tuple[int, ...] = ()
+    """The indices of the scalars that are wide. Their bits are those of a float64."""
+    wide_constants: tuple[int, ...] = ()
 
 
 class HostValues:
@@ -136,6 +143,8 @@ class HostValues:
         self._digests = [digest(constant) for constant in first.constants]
         self._bits = np.array(first.scalars, np.float64).view(np.int64)
         self._must_be_exact = _integer_operands(first)
+        self._is_wide = _float64_operands(first)
+        self._wide_constants = {i for i, x in enumerate(first.constants) if _is_wide(x)}
         self._varies = np.zeros(len(self._bits), bool)
         # Two scalars have the same class, and can share a slot, if they were equal in every step.
         self._classes = np.zeros(len(self._bits), np.int64)
@@ -153,10 +162,10 @@ class HostValues:
         for index, constant in by_index:
             if digest(constant) == self._digests[index]:
                 continue
-            if not constant.is_floating_point():
-                require_exact(int(constant.long().abs().max()))
+            if _is_wide(constant):
+                self._wide_constants.add(index)
             self._varying_constants.add(index)
-            constants.append((index, _as_float32(constant)))
+            constants.append((index, to_numpy(constant).tobytes()))
         return tuple(constants)
 
     def add_scalars(self, scalars: Array, constants: tuple[tuple[int, bytes], ...]) -> StepValues:
@@ -169,32 +178,72 @@ class HostValues:
         differs = bits != self._bits
         self._varies |= differs
         self._classes = np.unique(self._classes * len(distinct) + positions, return_inverse=True)[1]
-        require_exact(int(np.abs(scalars[differs & self._must_be_exact]).max(initial=0)))
+        if differs.any():
+            sizes = np.maximum(np.abs(scalars), np.abs(self._bits.view(np.float64)))
+            integers = np.where(differs & self._must_be_exact, sizes, 0)
+            require_exact(int(integers.max()), _LARGEST_SCALAR)
+            self._is_wide |= integers > LARGEST_EXACT_INTEGER
         encoded = positions.astype(np.int32).tobytes()
         return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), constants)
 
     def slots(self) -> Slots:
         """Assigns a slot to each scalar and constant that has varied so far."""
         varying = np.flatnonzero(self._varies)
-        classes, positions = np.unique(self._classes[varying], return_inverse=True)
-        constants, size = [], len(classes)
+        is_wide = self._is_wide[varying]
+        classes, members = np.unique(2 * self._classes[varying] + is_wide, return_inverse=True)
+        widths = np.where(classes % 2, LIMBS, 1)
+        positions = (np.cumsum(widths) - widths)[members]
+        constants, size = [], int(widths.sum())
         for index in sorted(self._varying_constants):
             constants.append((index, size))
-            size += self._constants[index].numel()
-        return Slots(tuple(zip(varying.tolist(), positions.tolist())), tuple(constants), size)
+            size += self._constants[index].numel() * (LIMBS if index in self._wide_constants else 1)
+        wide = tuple(varying[is_wide].tolist()), tuple(sorted(self._varying_constants & self._wide_constants))
+        return Slots(tuple(zip(varying.tolist(), positions.tolist())), tuple(constants), size, *wide)
 
     def vector(self, step: StepValues, slots: Slots) -> Array:
         """Returns a step's vector of host values."""
         vector = np.empty(slots.size, np.float32)
         if slots.scalars:
             indices, positions = np.array(slots.scalars).T
+            scalars = step.scalars()[indices]
             with np.errstate(over="ignore"):
-                vector[positions] = step.scalars()[indices]
+                vector[positions] = scalars
+            if slots.wide_scalars:
+                wide = np.isin(indices, slots.wide_scalars)
+                vector[(positions[wide, None] + np.arange(LIMBS)).ravel()] = _limbs(scalars[wide])
         own = dict(step.constants)
         for index, start in slots.constants:
-            elements = np.frombuffer(own.get(index) or _as_float32(self._constants[index]), np.float32)
+            first = to_numpy(self._constants[index])
+            elements = np.frombuffer(own[index], first.dtype) if index in own else first.ravel()
+            if index in slots.wide_constants:
+                elements = _limbs(elements)
             vector[start : start + len(elements)] = elements
         return vector
+
+
+def _limbs(numbers: Array) -> Array:
+    """Returns the bits of a vector of float64 or of integers in groups of LIMB_BITS, from the lowest on."""
+    return np.ascontiguousarray(numbers, "<f8" if numbers.dtype.kind == "f" else "<i8").view("<u2")
+
+
+def _is_wide(constant: torch.Tensor) -> bool:
+    if constant.dtype not in (torch.int32, torch.int64):
+        return constant.dtype is torch.float64
+    elements = to_numpy(constant)
+    return bool(((elements > LARGEST_EXACT_INTEGER) | (elements < -LARGEST_EXACT_INTEGER)).any())
+
+
+def _float64_operands(recording: Recording) -> Array:
+    """Marks the scalars that are tensors of float64, or that a call takes together with one."""
+    marked = np.zeros(len(recording.scalars), bool)
+    wide = {number for number, layout in enumerate(recording.layouts) if layout.dtype is torch.float64}
+    marked[[x.key for x in recording.inputs if x.source == "scalar" and x.number in wide]] = True
+    for call in recording.calls if wide else ():
+        tensors = list(call.results)
+        scalars: list[int] = []
+        arguments(call, tensors.append, scalars.append)
+        marked[scalars] |= not wide.isdisjoint(tensors)
+    return marked
 
 
 def _integer_operands(recording: Recording) -> Array:
@@ -212,14 +261,10 @@ def _integer_operands(recording: Recording) -> Array:
     return marked
 
 
-def _as_float32(tensor: torch.Tensor) -> bytes:
-    return to_numpy(tensor).astype(np.float32).tobytes()
-
-
-def require_exact(number: int) -> None:
-    """Refuses an integer that a vector of host values would round."""
-    if number > LARGEST_EXACT_INTEGER:
+def require_exact(number: int, largest: int = LARGEST_EXACT_INTEGER) -> None:
+    """Refuses an integer that would be rounded on its way to the mesh."""
+    if number > largest:
         raise Unsupported(
             f"an integer that differs between steps reaches {number}, but the mesh carries only up to "
-            f"{LARGEST_EXACT_INTEGER} exactly; convert it to float, or pass it in a tensor of the batch"
+            f"{largest} exactly; convert it to float, or pass it in a tensor of the batch"
         )

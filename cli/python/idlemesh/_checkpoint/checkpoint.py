@@ -27,6 +27,7 @@ from .journal import FORMAT, GZIP, hash_of
 POSITION = "(position)"  # The journal has the fields of Position under this root.
 TRACE_FORMAT = 2
 SMALL_BYTES = 1 << 20  # A file of up to this size is downloaded when a run is resumed.
+_MIN_HEADER_BYTES = 128
 _MAX_HEADER_BYTES = 1024
 _MAX_JOURNAL_BYTES = 2 << 30
 
@@ -179,6 +180,8 @@ class StateFile(NamedTuple):
     size: int
 
     def locate(self, name: str, shape: Sequence[int], dtype: np.dtype[Any]) -> StoredTensor:
+        if dtype == np.float64 and self.size - dtype.itemsize * math.prod(shape) < _MIN_HEADER_BYTES:
+            dtype = np.dtype(np.float32)  # Earlier releases have saved float64 in this type.
         header = self.size - dtype.itemsize * math.prod(shape)
         if not 0 < header <= _MAX_HEADER_BYTES:
             raise VerificationFailed(

@@ -20,7 +20,7 @@ from .._format.contract import MODEL_FILE
 from .._format.locations import NodeLocations
 from .._format.precision import Q8_0, Precision, is_quantized, quantized
 from .._lower.encode import SEED, Encoded, calls_of, encode
-from .._ops.aten import CHECK, Spec, is_integer, live_nodes
+from .._ops.aten import CHECK, Spec, is_float32, is_integer, live_nodes
 from .replay import graph_inputs
 from .weight_files import TYPE_NAMES, WeightFiles
 
@@ -109,21 +109,29 @@ class Program:
         return batch_input(x.key, x.layout.dtype) if x.source == "batch" else f"{prefix}row {x.key}"
 
     def declare(
-        self, name: str, saved_as: str, initial: Array | torch.Tensor | onnx.StoredTensor | Sequence[int]
+        self,
+        name: str,
+        saved_as: str,
+        initial: Array | torch.Tensor | onnx.StoredTensor | Sequence[int],
+        dtype: torch.dtype = torch.float32,
     ) -> None:
-        """Declares a variable. Its first value is given by its elements, by a file, or by a shape for zeros."""
+        """Declares a variable. Its first value is given by its elements, by a file, or by a shape for zeros.
+
+        The device holds its elements as float32, unless dtype is a type that this would round.
+        """
+        wide = {"wide": onnx.type_number(dtype)} if dtype in (torch.float64, torch.int64, torch.int32) else {}
         self._declared.add(name)
         start = "initial " + name
         if isinstance(initial, np.ndarray):
             self.constants.add(start, initial)
         elif isinstance(initial, torch.Tensor):
-            if not self._add_reference(start, initial.detach(), torch.float32):
+            if wide or not self._add_reference(start, initial.detach(), torch.float32):
                 self.constants.add(start, to_numpy(initial))
         elif isinstance(initial, onnx.StoredTensor):
             self.constants.add_stored(start, initial)
         else:
-            self._nodes.append(onnx.node("aten.zeros", [], [start], shape=list(initial)))
-        self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as))
+            self._nodes.append(onnx.node("aten.zeros", [], [start], shape=list(initial), to=onnx.type_number(dtype)))
+        self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as, **wide))
 
     def pin_small_parameters(self) -> None:
         """Declares the small frozen parameters as variables that are not saved. Call it after declaring all others.
@@ -133,7 +141,7 @@ class Program:
         """
         for name in sorted(self._read - self._declared):
             tensor = next(iter(self.variables[name].originals or ()), None)
-            if isinstance(tensor, torch.nn.Parameter) and tensor.is_floating_point() and 0 < tensor.numel() < _SMALL:
+            if isinstance(tensor, torch.nn.Parameter) and is_float32(tensor.dtype) and 0 < tensor.numel() < _SMALL:
                 self.declare(name, "." + name, to_numpy(tensor))
 
     def note_types(self, inputs: Mapping[str, Array]) -> None:
@@ -238,7 +246,7 @@ def _may_fail(node: torch.fx.Node) -> bool:
 
 def batch_input(index: int, dtype: torch.dtype) -> str:
     """Returns the name of the input for a tensor of a batch."""
-    return f"x{index} {'float' if dtype.is_floating_point else str(dtype).removeprefix('torch.')}"
+    return f"x{index} {'float' if is_float32(dtype) else str(dtype).removeprefix('torch.')}"
 
 
 def batch_inputs(tensors: Sequence[torch.Tensor]) -> dict[str, Array]:

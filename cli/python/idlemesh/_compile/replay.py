@@ -1,5 +1,6 @@
 """Turns a recording into a graph of the runner's operators."""
 
+import math
 from collections.abc import Sequence
 from typing import Any
 
@@ -8,17 +9,21 @@ import torch
 from .._base import cache
 from .._base.errors import Unsupported
 from .._base.source import describe
+from .._capture.dataflow import operands_of
 from .._capture.placeholder import Placeholder
 from .._capture.recording import SCALAR, Call, Input, Recording, arguments, flattened, schema_of
-from .._capture.scalars import Slots, formula_of
+from .._capture.scalars import LARGEST_EXACT_INTEGER, LIMB_BITS, LIMBS, Slots, formula_of
 from .._lower import serialization
 from .._lower.passes import begin_call, trace
+from .._ops.aten import aten
+from .._ops.float64 import FROM_BITS
 from .keys import graph_key
-from .narrowing import warn_of_float64
 
 NO_SLOTS = Slots((), (), 0)
 WHOLE = "(tensor) "  # This prefix marks a result that is returned as a whole tensor, and not as a metric.
 _REFUSED_CALL = "_refused_call"
+# A whole tensor of one of these types is returned in 64 bits, and any other as float32.
+_RETURNED = {torch.float64: torch.float64, torch.int64: torch.int64, torch.int32: torch.int64}
 
 
 def refused_call(error: Exception) -> int | None:
@@ -36,11 +41,10 @@ def lower(recording: Recording, slots: Slots, stacks_results: bool, rounds: bool
     """Returns a recording as a graph that changes no input, from the cache if possible.
 
     The graph returns the recording's results, followed by the new values of the variables. With stacks_results, the
-    metrics among the results become one float32 vector. An empty vector follows that, and then the results whose names
-    start with WHOLE, which must be the last in the recording. Without rounds, 16-bit tensors keep the precision of
-    float32, which suits a graph whose tensors no code of the user reads.
+    metrics among the results become one vector, which is float64 if float32 could round one of them. An empty vector
+    follows that, and then the results whose names start with WHOLE, which must be the last in the recording. Without
+    rounds, all floats are float32, which suits a graph whose tensors no code of the user reads.
     """
-    warn_of_float64(recording)
     key = graph_key(recording, slots, stacks_results, rounds)
     if key is None:
         return _lower_anew(recording, slots, stacks_results, rounds)
@@ -65,14 +69,34 @@ def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool, rounds
         results = [values[number] for number in recording.results.values()]
         if stacks_results:
             count = sum(not name.startswith(WHOLE) for name in recording.results)
-            numbers = [result.reshape(1).float() for result in results[:count]]
-            whole = [result.to(torch.float32, copy=True) for result in results[count:]]
-            results = [torch.cat(numbers) if numbers else torch.zeros(0), torch.zeros(0), *whole]
+            is_wide = any(_may_round(recording, number) for number in list(recording.results.values())[:count])
+            numbers = [result.reshape(1).to(torch.float64 if is_wide else torch.float32) for result in results[:count]]
+            whole = [result.to(_RETURNED.get(result.dtype, torch.float32), copy=True) for result in results[count:]]
+            empty = torch.zeros(0, dtype=torch.float32)
+            results = [torch.cat(numbers) if numbers else empty.clone(), empty, *whole]
         return [*results, *(values[number] for number in recording.assigned.values())]
 
     with torch.no_grad():
-        examples = [*(Placeholder(x.layout, None) for x in inputs), torch.empty(slots.size)]
-        return trace(function, examples, recording.calls if rounds else None)
+        examples = [*(Placeholder(x.layout, None) for x in inputs), torch.empty(slots.size, dtype=torch.float32)]
+        return trace(function, examples, recording.calls if rounds else None, narrows=not rounds)
+
+
+def _may_round(recording: Recording, number: int) -> bool:
+    """Reports whether float32 may round a tensor. A count of true elements is exact, and can stay on the device."""
+    if recording.layouts[number].dtype not in _RETURNED:
+        return False
+    for call in reversed(recording.calls):
+        if schema_of(call.op).written and number in operands_of(call):
+            break
+        if number not in call.results:
+            continue
+        if call.op.overloadpacket not in (aten.sum, aten.detach, aten.clone, aten.view):
+            break
+        number = operands_of(call)[0]
+        if call.op.overloadpacket is aten.sum:
+            summed = recording.layouts[number]
+            return summed.dtype is not torch.bool or math.prod(summed.shape) > LARGEST_EXACT_INTEGER
+    return True
 
 
 class _Replay:
@@ -81,6 +105,7 @@ class _Replay:
     def __init__(self, recording: Recording, slots: Slots, host_values: torch.Tensor) -> None:
         self._recording, self._host_values = recording, host_values
         self._scalar_slots, self._constant_slots = dict(slots.scalars), dict(slots.constants)
+        self._wide_scalars, self._wide_constants = set(slots.wide_scalars), set(slots.wide_constants)
         # This has the elements of host_values that are in use, by their slot.
         self._selected: dict[int, torch.Tensor] = {}
         self._values: dict[int, Any] = {}
@@ -114,7 +139,11 @@ class _Replay:
         shape, dtype = x.layout.shape, x.layout.dtype
         if x.source == "constant":
             start = self._constant_slots[x.key]
-            elements = self._host_values[start : start + self._recording.constants[x.key].numel()]
+            count = self._recording.constants[x.key].numel()
+            if x.key in self._wide_constants:
+                elements = self._wide(start, count, dtype.is_floating_point)
+            else:
+                elements = self._host_values[start : start + count]
             return torch.empty_strided(shape, x.layout.stride, dtype=dtype).copy_(elements.view(shape))
         if x.key in self._scalar_slots:
             return self._scalar(x.key).to(dtype).view(shape)
@@ -125,8 +154,15 @@ class _Replay:
             return self._recording.scalars[index]
         slot = self._scalar_slots[index]
         if slot not in self._selected:
-            self._selected[slot] = self._host_values[slot]
+            is_wide = index in self._wide_scalars
+            self._selected[slot] = self._wide(slot, 1, is_float=True)[0] if is_wide else self._host_values[slot]
         return self._selected[slot]
+
+    def _wide(self, start: int, count: int, is_float: bool) -> Any:
+        """Joins the limbs of some wide numbers into a vector of float64 or int64."""
+        limbs = self._host_values[start : start + count * LIMBS].view(count, LIMBS).long()
+        bits = (limbs << torch.arange(0, LIMBS * LIMB_BITS, LIMB_BITS)).sum(1)
+        return FROM_BITS(bits) if is_float else bits
 
     def _call(self, call: Call) -> Any:
         """Makes one recorded call. If one of its numbers varies, it uses a formula that takes a tensor instead."""

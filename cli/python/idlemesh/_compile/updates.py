@@ -12,6 +12,7 @@ from torch.fx import Graph, Node
 from .._capture.fused_optimizers import ADAMW_STEP, SGD_STEP
 from .._lower.rounding import ROUND, ROUNDS_IN_PLACE
 from .._ops.aten import CHECK, aten, define
+from .._ops.float64 import has_float64
 
 _DETACH, _REQUIRE_FINITE = define("Detach"), define("RequireFinite")
 
@@ -41,10 +42,12 @@ def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -
     gradients = (update.args[_GRADIENT] for update in updates)
     checked_values = list(dict.fromkeys([*gradients, *(value for value in checked_values if value not in late)]))
     with graph.inserting_before(first_late):
-        # The metrics share the check's download, unless they are computed after it.
-        carried = empty if metrics in late else metrics
+        # The metrics share the check's download, unless they are computed after it or are float64.
+        carried = empty if metrics in late or has_float64(metrics) else metrics
+        if has_float64(metrics) and metrics not in late:  # A single one may be a view of a variable.
+            metrics = _like(graph, metrics, _DETACH)
         result = _like(graph, carried, _REQUIRE_FINITE, checked_values, _MEMORY_BUDGET)
-    if metrics in late:
+    if carried is empty:
         with graph.inserting_before(output):
             result = graph.call_function(aten.cat.default, ([result, metrics],))
         result.meta["val"] = metrics.meta["val"]

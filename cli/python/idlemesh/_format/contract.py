@@ -69,8 +69,8 @@ MAX_PROGRAM = 40
 MAX_STACK = 4
 
 VERSIONS = {
-    "aten": 1,
-    "idlemesh": 1,
+    "aten": 2,
+    "idlemesh": 2,
 }
 
 SCHEMAS = {
@@ -90,6 +90,7 @@ SCHEMAS = {
     "AdamWStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)",
     "WriteSlice": "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor",
     "Check": "(Tensor failed, int index, str message) -> Tensor",
+    "FromBits": "(Tensor self) -> Tensor",
     "Detach": "(Tensor self) -> Tensor",
     "RequireFinite": "(Tensor self, Tensor[] checked, int memory) -> Tensor",
 }
@@ -139,9 +140,10 @@ class TensorHeader(NamedTuple):
     sample: int
     output: int
     axes: int
+    type: int
 
 
-TENSOR_HEADER = Struct("<QHH")
+TENSOR_HEADER = Struct("<QHBB")
 
 
 class StepHeader(NamedTuple):

@@ -16,6 +16,7 @@ from .._base.tree import Array, to_numpy
 from .contract import SOURCES_FILE, VERSIONS
 
 _TYPES = {"float32": 1, "uint8": 2, "int8": 3, "int16": 5, "int32": 6, "int64": 7, "bool": 9}
+_TYPES["float64"] = 64  # The runner computes ONNX's own float64 as float32, and keeps all bits of this type.
 _16_BIT_TYPES = {"float16": 10, "bfloat16": 16}
 _MIN_16_BIT_ELEMENTS = 1 << 12  # The runner keeps a smaller weight in the module's memory, as float32.
 _INLINE_BYTES = 256
@@ -132,7 +133,7 @@ class Graph(NamedTuple):
 def type_number(dtype: Any) -> int:
     """Returns ONNX's number for a type of NumPy or PyTorch."""
     name = str(dtype).removeprefix("torch.")
-    if name in ("float16", "bfloat16", "float64"):
+    if name in ("float16", "bfloat16"):
         name = "float32"
     if name not in _TYPES:
         raise Unsupported(f"tensors of type {name} are not supported")
@@ -368,6 +369,10 @@ class Initializers:
             with np.errstate(over="ignore"):  # The extremes of float64 become infinite.
                 self.add(name, np.array(x, dtype))
         return name
+
+    def double(self, x: float) -> str:
+        """Returns the name of a constant of float64 without axes."""
+        return self.add(f"float64 {x!r}", np.array(x, np.float64))
 
 
 def save(path: Path, main: Graph) -> None:

@@ -11,7 +11,7 @@ from .._base.errors import VerificationFailed
 from .._base.tree import Array
 from .contract import AXIS, MAX_AXES, TENSOR_HEADER, TENSOR_OUTPUT, TENSORS_FILE, TENSORS_MAGIC, TensorHeader
 
-_ELEMENT = np.dtype("<f4")
+_ELEMENTS = {0: "<f4", 7: "<i8", 11: "<f8"}  # The keys are the types in a header.
 
 
 class SampleTensor(NamedTuple):
@@ -54,8 +54,9 @@ def read_tensors(directory: Path, samples: int, outputs: int) -> Iterator[Sample
             _require((header.sample, header.output) > previous)
             previous = header.sample, header.output
             shape = [size for (size,) in AXIS.iter_unpack(take(header.axes * AXIS.size))]
-            _require(0 not in shape)
-            elements = np.frombuffer(take(math.prod(shape) * _ELEMENT.itemsize), _ELEMENT)
+            _require(0 not in shape and header.type in _ELEMENTS)
+            element = np.dtype(_ELEMENTS[header.type])
+            elements = np.frombuffer(take(math.prod(shape) * element.itemsize), element)
             yield SampleTensor(header.sample, header.output, elements.reshape(shape))
 
 

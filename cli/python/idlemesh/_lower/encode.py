@@ -9,10 +9,12 @@ from typing import Any
 import torch
 from torch.fx import GraphModule, Node
 
+from .._base.errors import Unsupported
 from .._base.tree import to_numpy
 from .._capture.scalars import digest
 from .._format import onnx
 from .._ops.aten import Spec, arguments, inputs_of, live_nodes, name_of
+from .._ops.float64 import is_move, name_in_float64, touches_float64
 from .functional import CALL
 from .fusion import Program, fuse, operands_of
 
@@ -70,11 +72,17 @@ class _Encoder:
         # A scalar takes the type in which the operator computes. For a comparison, that is its operands'.
         typed = map(_first_result, inputs_of(node)) if result.dtype == torch.bool else [result]
         real = any(spec.dtype.is_floating_point for spec in typed)
+        op_name = name_in_float64(op) if touches_float64(node) else name_of(op)
+        if op_name is None:
+            raise Unsupported(f"the mesh has {name_of(op)} only in float32; call .float() first")
+        # An operator with a result of int64 may take a float too, as the value of padding is.
+        is_double = result.dtype in (torch.float64, torch.int64) or touches_float64(node) and not is_move(op)
         inputs: list[tuple[str, str]] = []
         attributes: dict[str, Any] = {"shape": list(result.shape), "to": onnx.type_number(result.dtype)}
         for arg, kind, value in arguments(node):
             if "Tensor" in kind or "number" in kind:
-                inputs += [(arg, self.operand(item, real)) for item in (value if isinstance(value, list) else [value])]
+                items = value if isinstance(value, list) else [value]
+                inputs += [(arg, self.operand(item, real, is_double)) for item in items]
             elif isinstance(value, (int, float, str, list, tuple)):  # Types are in "to", and devices do not matter.
                 attributes.setdefault(arg, float(value) if isinstance(value, int) and "float" in kind else value)
         if torch.Tag.nondeterministic_seeded in op.tags:
@@ -85,7 +93,7 @@ class _Encoder:
             used = {user.args[1] for user in node.users if user in self.live}
             outputs = [f"{name}.{i}" if i in used else "" for i in range(len(node.meta["val"]))]
         attributes["args"] = [arg for arg, _ in inputs]
-        self.out.nodes.append(onnx.node(name_of(op), [value for _, value in inputs], outputs, name, **attributes))
+        self.out.nodes.append(onnx.node(op_name, [value for _, value in inputs], outputs, name, **attributes))
 
     def expression(self, node: Node, program: Program) -> None:
         operands = operands_of(program)
@@ -94,9 +102,12 @@ class _Encoder:
         name = self.names[node] = self.prefix + node.name
         self.out.nodes.append(onnx.node("idlemesh.Expression", inputs, [name], name, program=words))
 
-    def operand(self, value: Any, real: bool) -> str:
+    def operand(self, value: Any, real: bool, is_double: bool) -> str:
         if value is None or isinstance(value, Node):
             return self.names[value]
+        if is_double:
+            is_int64 = isinstance(value, int) and -(2**63) <= value < 2**63
+            return self.constants.number(value) if is_int64 else self.constants.double(float(value))
         return self.constants.number(float(value) if real else value)
 
 

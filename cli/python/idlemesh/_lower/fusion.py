@@ -11,7 +11,7 @@ import torch
 from torch.fx import Node
 
 from .._format.contract import CONSTANT_BYTES, MAX_OPERANDS, MAX_PROGRAM, MAX_STACK
-from .._ops.aten import Spec, bind, inputs_of, name_of
+from .._ops.aten import Spec, bind, inputs_of, is_float32, name_of
 
 # A program is in postfix order. A node or a number pushes its value, and a string applies that function.
 Program = list[Node | float | str]
@@ -65,7 +65,7 @@ def _program_of(node: Node) -> Program | None:
     if formula is None or not node.meta.get(FUSES, is_worth_fusing(node)):
         return None
     operands = operands_of(formula)
-    if not all(x.meta["val"].dtype.is_floating_point for x in (node, *operands)):
+    if not all(is_float32(x.meta["val"].dtype) for x in (node, *operands)):
         return None
     shapes = {x.meta["val"].shape for x in operands}
     if (torch.broadcast_shapes(*shapes) if len(shapes) > 1 else shapes.pop()) != node.meta["val"].shape:

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.fx import Node
 
-from .._ops.aten import Spec, aten, define
+from .._ops.aten import Spec, aten, define, is_float32
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD
 from .functional import Builder
 from .norms import rewrite_norms
@@ -217,7 +217,7 @@ class _Rewriter(Rewriter):
 
     @staticmethod
     def _is_table(cos: Node, x: Spec) -> bool:
-        return spec_of(cos).shape[-1:] == x.shape[-1:] and spec_of(cos).dtype.is_floating_point
+        return spec_of(cos).shape[-1:] == x.shape[-1:] and is_float32(spec_of(cos).dtype)
 
     def _tables_of(self, cos: Node, sin: Node, is_inverse: bool, rank: int) -> Node:
         """Returns the argument tables of Rotary, which all layers share."""
@@ -277,7 +277,7 @@ def _is_adapter(product: Node) -> bool:
 def _scaled_product(node: Any) -> list[tuple[Node, float]]:
     """Returns the matmul of which a node is a multiple and the factor, if nothing else reads any node on the way."""
     factor = 1.0
-    while len(node.users) == 1 and spec_of(node).dtype.is_floating_point:
+    while len(node.users) == 1 and is_float32(spec_of(node).dtype):
         if operator_of(node) == "mm":
             return [(node, factor)]
         # The product of two factors would round differently than a job in which one of them is an input.

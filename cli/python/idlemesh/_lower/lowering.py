@@ -1,5 +1,6 @@
 """Lowers ATen calls to the operators that the runner has, in one pass over fake tensors."""
 
+import functools
 import operator
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -30,6 +31,7 @@ from .._ops.aten import (
 )
 from .._ops.checks import ASSERTIONS, failure_of_assertion
 from .._ops.fake_results import FakeResults
+from .._ops.float64 import name_in_float64
 from . import decompositions
 from .assertions import Assertion
 from .functional import VIEWS, Builder, Memory, Value, root, view
@@ -59,12 +61,13 @@ class Lowering(TorchDispatchMode):
     and the call then raises Unsupported. A call whose results have no known shape always raises.
     """
 
-    def __init__(self, refused_call: int | None) -> None:
+    def __init__(self, refused_call: int | None, keeps_float64: bool) -> None:
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.builder = Builder()
         self.constants: dict[str, torch.Tensor] = {}  # The keys are the targets of the constants' nodes.
         self.assertions: list[Assertion] = []
         self._refused_call = refused_call
+        self._keeps_float64 = keeps_float64
         self._captured: dict[int, torch.Tensor] = {}  # This maps the ID of each constant to its fake tensor.
         self._known: dict[Memory, list[FakeTensor]] = {}  # The fake mode lets Python read the values of these tensors.
         self._calls = 0  # This counts the calls that the traced function has made.
@@ -289,9 +292,11 @@ class Lowering(TorchDispatchMode):
         check_call(op, [*args, *kwargs.values(), results])
         is_empty = op.namespace != "idlemesh" and not any(result.numel() for result in tensors_in(results))
         parts = results if is_empty else self._decomposed(op, args, kwargs)
+        if parts is NotImplemented and not is_native(op):
+            raise self._lacks()
+        if parts is NotImplemented and self._keeps_float64:
+            parts = self._with_float64(op, args, kwargs, results)
         if parts is NotImplemented:
-            if not is_native(op):
-                raise self._lacks()
             options = {name: self._nodes(x) for name, x in kwargs.items()}
             node = self.builder.add(_specs(results), op, *self._nodes(args), **options)
             check_node(node)
@@ -299,6 +304,24 @@ class Lowering(TorchDispatchMode):
         if isinstance(results, torch.Tensor):
             return self._adopt(results, parts)
         return type(results)(self._adopt(result, part) for result, part in zip(results, parts, strict=True))
+
+    def _with_float64(self, op: Any, args: Sequence[Any], kwargs: Kwargs, results: Any) -> Any:
+        """Returns the results of one of the runner's operators, or NotImplemented if the runner can take the call."""
+        dtype = decompositions.float64.computing_type(op, args, kwargs, results)
+        if dtype is None:
+            return NotImplemented
+        if dtype is not torch.float64:
+            return self._decompose(op, functools.partial(decompositions.float64.converted, op, dtype), args, kwargs)
+        if not any(x.dtype is dtype for x in tensors_in([*args, *kwargs.values(), results])):
+            return self._decompose(op, lambda x, *others: op(x.double(), *others), args, kwargs)
+        if name_in_float64(op):
+            return NotImplemented
+        function = decompositions.float64.find(op)
+        is_open = function is not None and self._decomposing.count(op) < _MAX_RECURSION
+        parts = self._decompose(op, function, args, kwargs) if function and is_open else NotImplemented
+        if parts is NotImplemented:
+            raise Unsupported(f"the mesh has {name_of(self._stack[0])} only in float32; call .float() first")
+        return parts
 
     def _adopt(self, result: Any, part: Any) -> Any:
         """Gives a result of the meta function the value that a decomposition has computed for it."""

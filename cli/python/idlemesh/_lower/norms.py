@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 from torch.fx import Node
 
-from .._ops.aten import aten, define
+from .._ops.aten import aten, define, is_float32
 from .functional import Builder
 from .patterns import Bindings, Rewriter, has_shape, match, original, replace, spec_of
 
@@ -61,7 +61,7 @@ def rewrite_norms(builder: Builder) -> None:
 
 def _is_over_rows(found: Bindings) -> bool:
     x = spec_of(found["x"])
-    return x.dtype.is_floating_point and len(x.shape) > 0 and found["axis"] in (-1, len(x.shape) - 1)
+    return is_float32(x.dtype) and len(x.shape) > 0 and found["axis"] in (-1, len(x.shape) - 1)
 
 
 def _is_rms(found: Bindings) -> bool:
@@ -69,7 +69,7 @@ def _is_rms(found: Bindings) -> bool:
 
 
 def _is_weight(weight: Any, x: Node) -> bool:
-    return has_shape(spec_of(x).shape[-1:], weight) and spec_of(weight).dtype.is_floating_point
+    return has_shape(spec_of(x).shape[-1:], weight) and is_float32(spec_of(weight).dtype)
 
 
 def _without_weight(gradient: Node) -> tuple[Node, Node | None]:
@@ -125,7 +125,7 @@ class _Rewriter(Rewriter):
         tensors = []
         for part in node.args[0]:
             found = match(("view", ("sqrt", ("sum", ("mul", "x", "x"), []))), part)
-            if not found or not spec_of(found["x"]).dtype.is_floating_point or not spec_of(found["x"]).shape.numel():
+            if not found or not is_float32(spec_of(found["x"]).dtype) or not spec_of(found["x"]).shape.numel():
                 return
             tensors.append(found["x"])
         replace(node, self._add(spec, _NORMS, [self._cast(x, spec.dtype) for x in tensors]))

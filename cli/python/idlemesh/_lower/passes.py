@@ -15,12 +15,13 @@ from .._ops.aten import live_nodes
 from .assertions import add_checks
 from .layers import rewrite_layers
 from .lowering import REFUSAL, Lowering
+from .narrowing import narrow
 from .rewrites import rewrite
 from .rounding import rounding
 
 
-def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: int | None) -> Lowering:
-    lowering = Lowering(refused_call)
+def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: int | None, narrows: bool) -> Lowering:
+    lowering = Lowering(refused_call, keeps_float64=not narrows)
     builder = lowering.builder
     with FakeTensorMode(allow_non_fake_inputs=True, allow_fallback_kernels=False):
         inputs = [lowering.placeholder(tensor) for tensor in tensors]
@@ -41,7 +42,7 @@ def begin_call(index: int | None) -> None:
 
 
 def trace(
-    function: Callable[..., Any], tensors: Sequence[Any], calls: Sequence[Call] | None = None
+    function: Callable[..., Any], tensors: Sequence[Any], calls: Sequence[Call] | None = None, narrows: bool = False
 ) -> torch.fx.GraphModule:
     """Returns a graph without side effects, whose results are those of the function.
 
@@ -49,18 +50,21 @@ def trace(
     result depends on a call that the mesh cannot run, the function runs again, and that call raises Unsupported.
 
     calls are the recorded calls that begin_call refers to. Without them, 16-bit results keep the precision of float32.
+    With narrows, float64 is computed as float32.
     """
-    lowering = _lower(function, tensors, None)
+    lowering = _lower(function, tensors, None, narrows)
     graph = lowering.builder.graph
     live = live_nodes(graph)
     refused = [node.meta[REFUSAL] for node in live if REFUSAL in node.meta]
     if refused:
-        _lower(function, tensors, min(refused))
+        _lower(function, tensors, min(refused), narrows)
         raise Unsupported("the mesh lacks an operator that the function does not call every time")
     live = rewrite(lowering.builder, lowering.constants, live)
     for node in reversed(graph.nodes):
         if node not in live and not node.users and node.op != "placeholder":
             graph.erase_node(node)
+    if narrows:
+        narrow(graph)
     with nullcontext() if calls is None else rounding(lowering.builder, calls):
         rewrite_layers(lowering.builder)
     return _LazyGraphModule(lowering.constants, graph)

@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from torch.fx import Node
 
-from .._ops.aten import Spec, aten, name_of
+from .._ops.aten import Spec, aten, is_float32, name_of
 from .functional import Builder
 from .rounding import UNROUNDED
 
@@ -40,7 +40,7 @@ def is_copy(node: Any) -> bool:
     if operator_of(node) not in _COPIES:
         return False
     own, source = spec_of(node), spec_of(node.args[0])
-    are_floats = own.dtype.is_floating_point and source.dtype.is_floating_point
+    are_floats = is_float32(own.dtype) and is_float32(source.dtype)
     return own.shape == source.shape and (are_floats or own.dtype is source.dtype)
 
 
@@ -117,7 +117,7 @@ class Rewriter:
             by_operator.setdefault(operator_of(node), []).append(node)
         for name, rule in rules:
             for node in by_operator.get(name, ()):
-                if not node._erased and spec_of(node).dtype.is_floating_point and spec_of(node).shape.numel():
+                if not node._erased and is_float32(spec_of(node).dtype) and spec_of(node).shape.numel():
                     with self._graph.inserting_before(node):
                         rule(node)
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import torch
 from torch.fx import Node
 
-from .._ops.aten import Spec, aten, inputs_of, live_nodes, name_of
+from .._ops.aten import Spec, aten, inputs_of, is_float32, live_nodes, name_of
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD, GENERATOR_STATE
 from .._ops.cross_entropy import CROSS_ENTROPY, LINEAR_CROSS_ENTROPY
 from .functional import CALL, Builder
@@ -200,7 +200,7 @@ class _Rewriter:
             return None
         shape = _spec(loss.args[0]).shape
         has_row_bias = node.target is aten.mm.default or _spec(node.args[0]).shape == shape[1:]
-        is_real = _spec(node).dtype.is_floating_point and _spec(node.args[-1]).shape.numel() > 0
+        is_real = is_float32(_spec(node).dtype) and _spec(node.args[-1]).shape.numel() > 0
         return node if has_row_bias and is_real and _spec(node).shape == shape else None
 
     def _gradient_uses(self, gradient: Node, head: Any) -> list[_GradientUse] | None:
@@ -217,7 +217,7 @@ class _Rewriter:
                 operands = [view if arg is view else _matrix(arg) for arg in user.args if isinstance(arg, Node)]
                 is_product = is_matrix and user.target is aten.mm.default
                 is_column_sum = user.target is aten.sum.dim_IntList and list(user.args[1]) == [0]  # type: ignore[arg-type]
-                if user.target in _KEEPING_ORDER and not is_transposed and _spec(user).dtype.is_floating_point:
+                if user.target in _KEEPING_ORDER and not is_transposed and is_float32(_spec(user).dtype):
                     views.append((user, False))
                 elif is_matrix and user.target is aten.t.default:
                     views.append((user, not is_transposed))

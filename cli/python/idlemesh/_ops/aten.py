@@ -72,6 +72,11 @@ def is_integer(dtype: torch.dtype) -> bool:
     return not dtype.is_floating_point and not dtype.is_complex and dtype is not torch.bool
 
 
+def is_float32(dtype: torch.dtype) -> bool:
+    """Reports whether the runner computes a type as float32, which its fused operators need."""
+    return dtype.is_floating_point and dtype is not torch.float64
+
+
 def is_transformed() -> bool:
     """Reports whether torch.func or forward-mode autograd is active, which this package's own operators lack."""
     return torch._C._are_functorch_transforms_active() or torch.autograd.forward_ad._current_level >= 0

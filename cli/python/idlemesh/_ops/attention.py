@@ -12,7 +12,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from .aten import aten, define, is_transformed
+from .aten import aten, define, is_float32, is_transformed
 
 ATTENTION, ATTENTION_BACKWARD = define("Attention"), define("AttentionBackward")
 GENERATOR_STATE = define("GeneratorState", torch.Tag.nondeterministic_seeded)
@@ -60,7 +60,7 @@ def fits(query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None, enable_
     """Reports whether the operators take these tensors. They broadcast only the mask."""
     if not all(x.dim() == query.dim() and x.dtype is query.dtype and x.numel() for x in (query, key, value)):
         return False
-    if query.dim() not in (3, 4) or not query.is_floating_point() or key.shape[:-1] != value.shape[:-1]:
+    if query.dim() not in (3, 4) or not is_float32(query.dtype) or key.shape[:-1] != value.shape[:-1]:
         return False
     heads, kv_heads = query.shape[-3], key.shape[-3]
     has_groups = heads == kv_heads or enable_gqa and heads % kv_heads == 0

@@ -10,7 +10,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from .aten import define, is_transformed
+from .aten import define, is_float32, is_transformed
 
 _CLASSES = range(1 << 12, (1 << 24) + 1)  # Fewer take little memory, and the device would round the numbers of more.
 
@@ -23,7 +23,7 @@ def cross_entropy(input: Tensor, target: Tensor, **options: Any) -> Any:
     reduction, ignored = options.get("reduction", "mean"), options.get("ignore_index", -100)
     is_plain = all(options.get(name) is None for name in ("weight", "size_average", "reduce"))
     is_plain &= reduction in ("mean", "sum") and not options.get("label_smoothing")
-    fits = input.dim() == 2 and input.is_floating_point() and input.numel() > 0 and input.shape[1] in _CLASSES
+    fits = input.dim() == 2 and is_float32(input.dtype) and input.numel() > 0 and input.shape[1] in _CLASSES
     fits &= target.dtype is torch.int64 and target.shape == input.shape[:1]
     if not is_plain or not fits or is_transformed():
         return F.cross_entropy(input, target, **options)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 import torch
 
+from .._base.tree import to_numpy
 from .._capture.dataflow import Compact
 from .._capture.function import Batch, Function
 from .._capture.objects import Path
@@ -120,7 +121,7 @@ class Groups:
         scalars = [type(old)(new) for old, new in zip(part.recording.scalars, values)]
         constants = list(step.variant.recording.constants)
         for index, data in step.values.constants:
-            elements = torch.from_numpy(np.frombuffer(data, np.float32).copy())
+            elements = torch.from_numpy(np.frombuffer(data, to_numpy(constants[index]).dtype).copy())
             constants[index] = elements.view_as(constants[index]).to(constants[index].dtype)
         return replace(part.recording, scalars=scalars, constants=[constants[index] for index in part.constants])
 

@@ -16,7 +16,7 @@ from .._base.progress import progress_bar
 from .._base.tree import Array, to_numpy
 from .._capture.function import Batch
 from .._capture.fused_optimizers import ROW_LENGTH
-from .._capture.scalars import LARGEST_EXACT_INTEGER, Slots, digest
+from .._capture.scalars import Slots, digest
 from .._capture.state import Variable
 from .._checkpoint.checkpoint import StateFile
 from .._checkpoint.journal import JOURNAL, JOURNAL_LABEL, hash_of
@@ -172,6 +172,9 @@ class TrainingJob:
 
     def _write_division(self) -> None:
         exchanged = self._exchanged.values()
+        for variable in exchanged:
+            if variable.is_gradient and variable.dtype is torch.float64:
+                raise Unsupported(f"several devices add gradients in float32, but {variable.name} is float64; use one")
         division: Division = {
             "ranks": self._devices,
             "owners": base64.b64encode(self._ranks).decode(),
@@ -265,24 +268,16 @@ class TrainingJob:
     def _declare(self, variable: Variable, initial: StateFile | torch.Tensor | None) -> None:
         """Declares a variable whose initial value is in an earlier job's file, is a tensor, or else is zero."""
         saved_as = self._saved_name(variable)
+        first: Array | torch.Tensor | onnx.StoredTensor | Sequence[int]
         if isinstance(initial, StateFile):
-            dtype = to_numpy(torch.empty(0, dtype=variable.dtype)).dtype
-            self._program.declare(variable.name, saved_as, initial.locate(variable.name, variable.shape, dtype))
-            return
-        if (
-            initial is not None
-            and not initial.is_floating_point()
-            and initial.long().abs().max() > LARGEST_EXACT_INTEGER
-        ):
-            raise Unsupported(
-                f"{variable.name} changes and holds an integer above {LARGEST_EXACT_INTEGER}, which would be rounded"
-            )
-        if initial is not None and not _is_zero(initial):
-            self._program.declare(variable.name, saved_as, initial)
+            first = initial.locate(variable.name, variable.shape, to_numpy(torch.empty(0, dtype=variable.dtype)).dtype)
+        elif initial is not None and not _is_zero(initial):
+            first = initial
         elif variable.dtype.is_floating_point:
-            self._program.declare(variable.name, saved_as, variable.shape)
+            first = variable.shape
         else:
-            self._program.declare(variable.name, saved_as, to_numpy(torch.zeros(variable.shape, dtype=variable.dtype)))
+            first = to_numpy(torch.zeros(variable.shape, dtype=variable.dtype))
+        self._program.declare(variable.name, saved_as, first, variable.dtype)
 
 
 def _place_among(variant: Variant, others: Sequence[Variant]) -> tuple[Variant, Point] | None:

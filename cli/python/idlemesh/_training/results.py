@@ -11,6 +11,7 @@ import torch
 
 from .._base.errors import InvalidInput, NotFound, warn
 from .._capture.placeholder import refuse
+from .._capture.scalars import LARGEST_EXACT_INTEGER
 from .._checkpoint.checkpoint import Checkpoint
 from .._checkpoint.download import download
 from .._client.jobs import Job
@@ -43,7 +44,8 @@ class Returned:
                 raise InvalidInput(f"the name of a metric must be one line of text, not {key!r}")
             name = key if key.startswith(prefix) else prefix + key
             if isinstance(value, numbers.Real):
-                value = torch.full((), float(value))
+                is_large = abs(float(value)) > LARGEST_EXACT_INTEGER
+                value = torch.full((), float(value), dtype=torch.float64 if is_large else None)
             if not isinstance(value, torch.Tensor):
                 refuse(f"a step must return a number or a dict of numbers, but {key} has type {type(value).__name__}")
             if value.numel() == 1 and name not in self.tensors:

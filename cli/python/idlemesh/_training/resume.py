@@ -153,7 +153,9 @@ class Start:
         for name, (_, last, outdated) in earlier.generators.items():
             if name in states and checksum_of(states[name]) in outdated:
                 self._generators.restore({name: last})
-        _compute_in_float32([path for path, leaf in run.leaves.items() if edits.is_number(leaf)], Finder(loop.roots))
+        numbers = {path: leaf[1] for path, leaf in run.leaves.items() if edits.is_number(leaf)}
+        # The name of such a variable ends with its type and its shape.
+        _compute_in_float32([path for path in numbers if not numbers[path].endswith(" float64[]")], Finder(loop.roots))
 
     def is_stand_in(self, variable: Variable) -> bool:
         return any(id(tensor) in self._sources for tensor in variable.originals or ())

@@ -1,7 +1,7 @@
 // Package array holds tensors in module memory.
 //
-// Every floating-point type is computed as float32, and every integer type and bool as int64. An Array is immutable
-// once it has been filled. Functions report invalid arguments through package abort.
+// Every floating-point type but Double is computed as float32, and every integer type and bool as int64. An Array is
+// immutable once it has been filled. Functions report invalid arguments through package abort.
 package array
 
 import (
@@ -19,7 +19,7 @@ type Array struct {
 	Type  Type
 	Shape []int
 	F     []float32 // the elements if Type is a floating-point type
-	I     []int64   // the elements otherwise
+	I     []int64   // the elements otherwise, or the bits of those of a Double
 }
 
 // New returns an array of zeros.
@@ -55,6 +55,9 @@ func (a *Array) At(i int) float64 {
 	if a.Type.IsFloat() {
 		return float64(a.F[i])
 	}
+	if a.Type == Double {
+		return math.Float64frombits(uint64(a.I[i]))
+	}
 	return float64(a.I[i])
 }
 
@@ -63,6 +66,8 @@ func (a *Array) Set(i int, v float64) {
 	switch {
 	case a.Type.IsFloat():
 		a.F[i] = float32(v)
+	case a.Type == Double:
+		a.I[i] = int64(math.Float64bits(v))
 	case a.Type == Bool:
 		a.I[i] = FromBool(v != 0)
 	case v >= math.MaxInt64: // Go leaves the conversion of these values to the platform.
@@ -92,7 +97,7 @@ func (a *Array) Cast(t Type) *Array {
 		return a
 	}
 	out := New(t, a.Shape...)
-	if t == Float32 && !a.Type.IsFloat() { // Images and masks take this path in every run.
+	if t == Float32 && !a.Type.IsFloat() && a.Type != Double { // Images and masks take this path in every run.
 		elements := out.F[:len(a.I)]
 		for i, x := range a.I {
 			elements[i] = float32(float64(x))
@@ -105,7 +110,7 @@ func (a *Array) Cast(t Type) *Array {
 			out.F[i] = fromHalf(toHalf(float32(a.At(i))))
 		case t == BFloat16:
 			out.F[i] = fromBFloat(toBFloat(float32(a.At(i))))
-		case t.IsFloat() || a.Type.IsFloat():
+		case t.IsFloat() || a.Type.IsFloat() || t == Double || a.Type == Double:
 			out.Set(i, a.At(i))
 		default:
 			out.I[i] = t.Wrap(a.I[i])

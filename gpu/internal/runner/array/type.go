@@ -25,6 +25,10 @@ const (
 	BFloat16 Type = 16
 )
 
+// Double is the float64 of PyTorch's graphs. Unlike ONNX's Float64, it keeps all its bits. An Array holds those like
+// the elements of an int64 tensor, so code that only moves elements treats it as an integer type.
+const Double Type = 64
+
 var types = [...]struct {
 	name string
 	size int
@@ -32,7 +36,7 @@ var types = [...]struct {
 	Float32: {"float32", 4}, Uint8: {"uint8", 1}, Int8: {"int8", 1}, Uint16: {"uint16", 2}, Int16: {"int16", 2},
 	Int32: {"int32", 4}, Int64: {"int64", 8}, 8: {"string", 0}, Bool: {"bool", 1}, Float16: {"float16", 2},
 	Float64: {"float64", 8}, Uint32: {"uint32", 4}, Uint64: {"uint64", 8}, 14: {"complex64", 0},
-	15: {"complex128", 0}, BFloat16: {"bfloat16", 2}, 21: {"uint4", 0}, 22: {"int4", 0},
+	15: {"complex128", 0}, BFloat16: {"bfloat16", 2}, 21: {"uint4", 0}, 22: {"int4", 0}, Double: {"float64", 8},
 }
 
 // String returns the type's name in NumPy.
@@ -51,7 +55,7 @@ func (t Type) Size() int {
 	return types[t].size
 }
 
-// IsFloat reports whether t is a floating-point type.
+// IsFloat reports whether t is a floating-point type that is computed as float32.
 func (t Type) IsFloat() bool { return t == Float32 || t == Float16 || t == Float64 || t == BFloat16 }
 
 // Wrap reduces v to the range of the integer or boolean type t, as a conversion in C does.

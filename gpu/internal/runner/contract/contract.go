@@ -18,7 +18,7 @@ import "fmt"
 // Version is the version of the operator sets aten and idlemesh. Raise it if an operator gains an argument or another
 // meaning, which an older runner would ignore. The runner keeps reading all earlier versions, because exports have
 // them.
-const Version = 1
+const Version = 2
 
 // Domains returns the ONNX domains that have Version.
 func Domains() []string { return []string{"aten", "idlemesh"} }
@@ -124,6 +124,8 @@ func Operators() []Operator {
 		{"WriteSlice", "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor"},
 		// Check fails the run with a message if an element of failed is true. It runs even if nothing reads its result.
 		{"Check", "(Tensor failed, int index, str message) -> Tensor"},
+		// FromBits returns the float64 numbers that have the bits of some int64.
+		{"FromBits", "(Tensor self) -> Tensor"},
 		{"Detach", "(Tensor self) -> Tensor"},
 		{"RequireFinite", "(Tensor self, Tensor[] checked, int memory) -> Tensor"},
 	}

@@ -64,11 +64,12 @@ func DecodeExtent(b []byte) Extent {
 	return Extent{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:])}
 }
 
-// A TensorHeader starts a tensor in a TensorsFile. Each Axis follows, and then the elements as float32.
+// A TensorHeader starts a tensor in a TensorsFile. Each Axis follows, and then the elements.
 type TensorHeader struct {
 	Sample uint64
 	Output uint16 // the number after TensorOutput
-	Axes   uint16
+	Axes   uint8
+	Type   uint8 // zero for float32, or ONNX's number for int64 or float64
 }
 
 // A StepHeader starts a step of a script. Each Range follows.

@@ -43,8 +43,10 @@ type Graph struct {
 	device  machine.Device
 	machine *machine.Machine
 	checker kernel.Checker
-	err     error   // the first failure of the device, after which no tensor is valid
-	current *recipe // of the result that is being allocated
+	err     error // the first failure of the device, after which no tensor is valid
+	// isScoped says that the graph comes from On.
+	isScoped bool
+	current  *recipe // of the result that is being allocated
 
 	instructions *instructions
 	expression   expression // is reused for each elementwise command
@@ -183,7 +185,7 @@ func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	g.pendingLen += work
 	isDue := len(g.pending) >= maxPendingNodes || g.pendingLen >= maxPendingLen || g.err != nil
 	g.mu.Unlock()
-	if isDue {
+	if isDue && !g.isScoped {
 		g.locked(g.run)
 	}
 	return t

@@ -150,7 +150,7 @@ func (m *Machine) onHost(v *Value) *Value {
 		abort.Errorf("expected a tensor, not a sequence")
 	}
 	s := v.store
-	if s.host == nil && !s.constant {
+	if s.host == nil && !s.constant && s.latest == nil {
 		m.work += stallWork
 	}
 	switch {
@@ -161,9 +161,13 @@ func (m *Machine) onHost(v *Value) *Value {
 		s.host = s.weight.load()
 	case v.Len() == 0:
 		return m.Static(array.New(v.Type, v.Shape...))
+	case s.latest != nil: // No command assigns integers, so none has to run first, even after ShareVariables.
+		read := m.downloader(v)
+		m.setVariable(s, read())
+		m.record(0, func() { s.host = read() })
 	case m.Dry && !m.FixedShapes:
 		abort.On(ErrNotFixed)
-	case v.Len() < s.len/2: // Only the part that is needed crosses the bus.
+	case v.Len() < s.len/2 && !s.wide: // Only the part that is needed crosses the bus.
 		return m.onHost(m.copyOnDevice(v))
 	case m.Dry:
 		zeros := array.New(array.Float32, s.len)
@@ -171,10 +175,10 @@ func (m *Machine) onHost(v *Value) *Value {
 		m.step(0, func() { s.host = zeros }) // A variable loses its host copy between runs.
 	case s.constant:
 		m.flush()
-		s.host = m.reader(s.block, 0, []int{s.len})()
+		s.host = m.downloader(v)()
 	default:
 		m.flush()
-		read := m.reader(s.block, 0, []int{s.len})
+		read := m.downloader(v)
 		m.setVariable(s, read())
 		m.record(0, func() { s.host = read() })
 	}
@@ -192,11 +196,14 @@ func (m *Machine) reader(b block, start int, shape []int) func() *array.Array {
 
 // exporter returns a function that copies the current elements of v to a new array.
 func (m *Machine) exporter(v *Value) func() *array.Array {
-	if v.IsTensor() && v.store.host == nil && v.store.weight == nil && v.Len() > 0 {
+	if v.IsTensor() && v.store.host == nil && v.store.weight == nil && v.Len() > 0 && !v.store.wide {
 		v = m.Dense(v)
 		m.flush()
 		read := m.reader(v.store.block, v.offset, v.Shape)
 		return func() *array.Array { return read().Cast(v.Type) }
+	}
+	if m.Dry && v.IsTensor() && v.store.wide {
+		return func() *array.Array { return array.New(v.Type, v.Shape...) }
 	}
 	if !v.IsTensor() || v.store.host == nil {
 		v = m.onHost(v)

@@ -38,6 +38,8 @@ func (m *Machine) operand(v *Value) kernel.Operand {
 	}
 	s := v.store
 	switch {
+	case s.wide || s.holds(array.Double):
+		return m.asFloat32(v)
 	case s.isNarrow():
 		return m.widened(v)
 	case s.block.buffer != 0:
@@ -110,6 +112,9 @@ func (m *Machine) Reshape(v *Value, shape ...int) *Value {
 }
 
 func (m *Machine) copyOnDevice(v *Value) *Value {
+	if v.store.wide {
+		return m.copyOnHost(v)
+	}
 	return boundProduct(m.strided(kernel.Times, v, m.one.Expand(v.Shape)), v, m.one, 1)
 }
 

@@ -78,6 +78,8 @@ type Machine struct {
 	variables     []Variable
 	store         *Store // nil unless the machine belongs to one
 
+	sharesVariables bool // see ShareVariables
+
 	checker kernel.Checker
 	pending []kernel.Command
 	patches []pendingPatch

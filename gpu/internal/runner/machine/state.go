@@ -18,8 +18,8 @@ type Variable struct {
 // Variable returns the variable with the given name. At its first use it gets the elements of initial, which must be a
 // constant. Its commands bypass the trace, since they run only once.
 func (m *Machine) Variable(name string, initial *Value) *Value {
-	if i := slices.IndexFunc(m.variables, func(v Variable) bool { return v.Name == name }); i >= 0 {
-		return m.variables[i].value
+	if v := m.findVariable(name); v != nil {
+		return v
 	}
 	n, from := initial.Len(), initial.store
 	store := &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))}
@@ -44,6 +44,21 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 	return v
 }
 
+func (m *Machine) findVariable(name string) *Value {
+	if i := slices.IndexFunc(m.variables, func(v Variable) bool { return v.Name == name }); i >= 0 {
+		return m.variables[i].value
+	}
+	return nil
+}
+
+// Size returns the bytes that the variable takes on the device.
+func (v Variable) Size() uint64 {
+	if v.value.store.wide {
+		return 8 * uint64(v.value.Len())
+	}
+	return 4 * uint64(v.value.Len())
+}
+
 // Variables lists the variables in the order of their first use.
 func (m *Machine) Variables() []Variable { return m.variables }
 
@@ -52,14 +67,15 @@ func (m *Machine) Variables() []Variable { return m.variables }
 func (m *Machine) CopyVariables(copies, variables []Variable) []Variable {
 	commands := make([]kernel.Command, len(variables))
 	for i, v := range variables {
-		n := v.value.Len()
+		m.writeBack(v)
 		if i == len(copies) {
-			store := &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))}
+			wide := v.value.store.wide
+			store := &storage{wide: wide, heavy: !wide, variable: true, refs: 1, block: m.newBuffer(v.Size())}
 			copies = append(copies, Variable{v.Name, newValue(v.value.Type, v.value.Shape, store)})
 		}
 		_, from, _ := v.Float32s()
 		_, to, _ := copies[i].Float32s()
-		commands[i] = kernel.Command{Op: kernel.Copy, Dst: to, A: from, M: 1, N: uint32(n)}
+		commands[i] = kernel.Command{Op: kernel.Copy, Dst: to, A: from, M: 1, N: uint32(v.Size() / 4)}
 	}
 	for list := range slices.Chunk(commands, kernel.MaxCommands) {
 		m.submit(list...)
@@ -71,7 +87,7 @@ func (m *Machine) CopyVariables(copies, variables []Variable) []Variable {
 // a CPU would add to that of the copies. The next run is therefore traced again.
 func (m *Machine) Export(v Variable) *array.Array {
 	m.Trim()
-	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
+	return m.downloader(v.value)().View(v.value.Shape, v.value.strides, 0).Cast(v.value.Type)
 }
 
 // Float32s returns the shape of a float32 variable and the place of its elements. It returns false for a variable of
@@ -90,25 +106,25 @@ func (m *Machine) TakeScratch() (buffers []kernel.Buffer) {
 	return buffers
 }
 
-// isVariable reports whether v is a view of a variable.
-func (m *Machine) isVariable(v *Value) bool {
+// IsVariable reports whether v is a view of a variable.
+func (m *Machine) IsVariable(v *Value) bool {
 	return v.IsTensor() && v.store.isTarget ||
 		slices.ContainsFunc(m.variables, func(x Variable) bool { return x.value.store == v.store })
 }
 
 // target returns the address of a whole variable that a command is about to change.
 func (m *Machine) target(v *Value) kernel.Operand {
-	if !m.isVariable(v) || !v.IsDense() || v.Len() != v.store.len {
+	if !m.IsVariable(v) || !v.IsDense() || v.Len() != v.store.len {
 		abort.Errorf("only a whole variable can be changed")
 	}
 	v.store.host = nil
 	m.beginChange()
-	return m.operand(v)
+	return kernel.Operand{Buffer: v.store.block.buffer, Offset: v.store.block.offset}
 }
 
 // Detach returns v, or a copy of it if a later change of a variable would change v too.
 func (m *Machine) Detach(v *Value) *Value {
-	if m.isVariable(v) {
+	if m.IsVariable(v) {
 		return m.copyOnDevice(v)
 	}
 	return v
@@ -123,12 +139,17 @@ func (m *Machine) Assign(variables, values []*Value) {
 			abort.Errorf("cannot store shape %v in a variable of shape %v", v.Shape, variables[i].Shape)
 		case v.store == variables[i].store && v.IsDense():
 			values[i] = nil // The variable holds this value already.
-		case m.isVariable(v) || !v.IsDense():
+		case variables[i].store.wide && !m.IsVariable(v):
+		case m.IsVariable(v) || !v.IsDense():
 			values[i] = m.copyOnDevice(v)
 		}
 	}
 	for i, v := range variables {
 		if values[i] == nil {
+			continue
+		}
+		if v.store.wide {
+			m.assignWide(v, values[i])
 			continue
 		}
 		m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(values[i]), Dst: m.target(v), M: 1, N: uint32(v.Len())})
@@ -139,7 +160,7 @@ func (m *Machine) Assign(variables, values []*Value) {
 // of src. Its start along the axis may differ in each replay, as the position in a KV cache does.
 func (m *Machine) WriteSlice(dst, src *Value, axis int, start *Value) *Value {
 	axis = dst.Axis(axis)
-	if !m.isVariable(dst) || !dst.IsDense() || start.Len() != 1 {
+	if !m.IsVariable(dst) || dst.store.wide || !dst.IsDense() || start.Len() != 1 {
 		abort.Errorf("only a dense view of a variable can be written, from one position")
 	}
 	size, count := dst.Dim(axis), src.Dim(axis)

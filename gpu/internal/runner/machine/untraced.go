@@ -18,6 +18,9 @@ func (m *Machine) Flush() {
 
 // Words returns so many words of device memory as a vector. Its elements are undefined, and may number 2^31 or more.
 func (m *Machine) Words(n int) *Value {
+	if m.folding {
+		return m.wordsIn(storage{block: m.newBuffer(4 * uint64(n))}, n)
+	}
 	m.dropOutgrown(4 * uint64(n))
 	return m.wordsIn(storage{block: m.arena.alloc(4 * uint64(n))}, n)
 }

@@ -23,7 +23,7 @@ type Value struct {
 }
 
 // A storage holds the elements behind one or more views. It may have a copy in the module's memory, on the device and
-// in a file. On the device every element is a float32, whatever its type, unless it is narrow.
+// in a file. On the device every element is a float32, whatever its type, unless it is narrow or wide.
 type storage struct {
 	id     int // zero for a weight or a variable
 	len    int
@@ -35,7 +35,9 @@ type storage struct {
 	transposed  *Value       // see prepackable; may be nil
 	bound       bound        // may be nil
 	narrow      kernel.DType // of the weight in its block; see narrow.go
+	latest      *array.Array // is newer than the block of a wide variable; may be nil
 
+	wide     bool // see wide.go
 	heavy    bool // operators on it should run on the device
 	variable bool // it depends on the elements of the inputs, and not only on their shapes
 	constant bool // it outlives the run, in a buffer of its own

@@ -19,7 +19,7 @@ import (
 //
 // On the device a boolean is the float32 0 or 1, so that masks never cross the bus. An integer is a float32 there too,
 // so only counts and positions are computed on the device. All other integer arithmetic runs in the module, and is
-// exact.
+// exact. The file float64.go has the operators that compute with float64.
 //
 // The commands of these operators depend only on shapes, so a dry run gives their exact cost.
 
@@ -59,7 +59,7 @@ func IsFromPyTorch(g *graph.Graph) (found bool) {
 	g.Walk(func(n *graph.Node) {
 		found = found || strings.HasPrefix(n.Op, "aten.") || strings.HasPrefix(n.Op, "idlemesh.")
 	})
-	return found
+	return found || UsesFloat64(g)
 }
 
 // UsesVersion7 reports whether g has an operator that takes more memory without version 7 of the kernel table.
@@ -136,7 +136,8 @@ func (c *call) ints(name string) []int { return c.Attribute(name).Ints }
 
 func (c *call) resultShape() []int { return slices.Clone(c.ints("shape")) }
 
-// resultType returns the type of the first result. Every floating-point type is computed as float32.
+// resultType returns the type of the first result. Every floating-point type but Double is computed as
+// float32.
 func (c *call) resultType() array.Type {
 	if t := array.Type(c.Int("to", int(array.Float32))); !t.IsFloat() {
 		return t
@@ -150,6 +151,10 @@ func (c *call) convert(x *value, t array.Type) *value {
 	switch {
 	case x.Type == t:
 		return x
+	case x.IsHeavy() && t == array.Double:
+		return x.As(t)
+	case (t.IsFloat() || t == array.Bool) && c.movesOnDevice(x):
+		return c.convertDoubles(x, t)
 	case x.IsHeavy() && t == array.Bool:
 		return c.compare(kernel.NotEqual, x, c.Literal(0))
 	case x.IsHeavy() && !x.Type.IsFloat() && t.IsFloat():
@@ -175,6 +180,9 @@ func (c *call) exact(x *value) *value {
 
 // join is Concat without rounding.
 func (c *call) join(axis int, parts ...*value) *value {
+	if c.movesOnDevice(parts...) {
+		return c.Concat(axis, parts...)
+	}
 	for i, part := range parts {
 		parts[i] = c.exact(part)
 	}

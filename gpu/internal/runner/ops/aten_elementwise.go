@@ -86,12 +86,6 @@ func (c *call) calculate(f binary, a, b *value) *value {
 	return c.combine(f, a, b)
 }
 
-// isCount reports whether x holds integers that a kernel has computed, or is one small constant.
-func (c *call) isCount(x *value) bool {
-	const small = 1 << 16
-	return x.Type == array.Int64 && (x.IsHeavy() || x.IsStatic() && x.Len() == 1 && math.Abs(c.Number(x)) <= small)
-}
-
 func arithmetic(f binary) func(c *call) *value {
 	return func(c *call) *value {
 		a, b := c.operands()
@@ -99,7 +93,7 @@ func arithmetic(f binary) func(c *call) *value {
 	}
 }
 
-// scaledSum keeps counters on the device, such as that of batch norm, since reading each would stall every step.
+// scaledSum makes add or sub, which compute f(self, alpha·other).
 func scaledSum(f binary) func(c *call) *value {
 	return func(c *call) *value {
 		a, b := c.operands()
@@ -108,8 +102,6 @@ func scaledSum(f binary) func(c *call) *value {
 			return c.Express(x0.Combine(f.kernel, x1.Mul(number(alpha))), a.Donate(), b.Donate())
 		case alpha != 1:
 			b = c.calculate(times, b, c.operand("alpha"))
-		case (a.IsHeavy() || b.IsHeavy()) && a.Len() == 1 && c.isCount(a) && c.isCount(b):
-			return c.combine(f, c.real(a), c.real(b)).As(array.Int64)
 		}
 		return c.calculate(f, a.Donate(), b.Donate())
 	}

@@ -173,6 +173,9 @@ func scatterAdd(c *call) *value {
 
 // addRows returns a table with the updates added to the given rows.
 func (c *call) addRows(table, rows, updates *value) *value {
+	if table.Type == array.Double {
+		return c.addDoubles(table, rows, updates)
+	}
 	if !table.Type.IsFloat() {
 		return c.reduceRows(plus, true, table, rows, updates)
 	}
@@ -191,6 +194,8 @@ func (c *call) reduceRows(f binary, includeSelf bool, table, rows, updates *valu
 				switch {
 				case !includeSelf && !isUpdated[row]:
 					out.Copy(to, updates, from, 1)
+				case out.Type == array.Double:
+					out.Set(to, foldDoubles(f.kernel, out.At(to), updates.At(from)))
 				case out.Type.IsFloat():
 					out.F[to] = f.float(out.F[to], updates.F[from])
 				default:
@@ -201,6 +206,17 @@ func (c *call) reduceRows(f binary, includeSelf bool, table, rows, updates *valu
 		}
 		return out
 	}, table, rows, updates)
+}
+
+// foldDoubles applies one of the functions of scatterReduce.
+func foldDoubles(f kernel.Function, a, b float64) float64 {
+	switch f {
+	case kernel.Most:
+		return max(a, b)
+	case kernel.Least:
+		return min(a, b)
+	}
+	return a * b
 }
 
 // scatterReduce has the reductions for which no kernel exists. The client decomposes sums and means.

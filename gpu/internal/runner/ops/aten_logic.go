@@ -13,15 +13,9 @@ func atenLogicOperators() []operator {
 	relation := func(name string, f kernel.Function, left, right string) operator {
 		return single(name, func(c *call) *value { return c.compare(f, c.arg(left).Donate(), c.arg(right).Donate()) })
 	}
-	list := []operator{
-		relation("lt", kernel.Less, "self", "other"), relation("le", kernel.LessOrEqual, "self", "other"),
-		relation("gt", kernel.Less, "other", "self"), relation("ge", kernel.LessOrEqual, "other", "self"),
-		relation("eq", kernel.Equal, "self", "other"), relation("ne", kernel.NotEqual, "self", "other"),
-		relation("isnan", kernel.NotEqual, "self", "self"),
-		single("isinf", func(c *call) *value {
-			return c.compare(kernel.Less, c.Literal(math.MaxFloat32), c.apply(abs, c.real(c.self())))
-		}),
-	}
+	list := append(relations(relation), single("isinf", func(c *call) *value {
+		return c.compare(kernel.Less, c.Literal(math.MaxFloat32), c.apply(abs, c.real(c.self())))
+	}))
 	for _, prefix := range []string{"logical_", "bitwise_"} {
 		list = append(list, single(prefix+"not", bitwiseNot),
 			bitwise(prefix+"and", kernel.Times, func(a, b int64) int64 { return a & b }),
@@ -32,6 +26,16 @@ func atenLogicOperators() []operator {
 	right := arithmetic(binary{integer: func(a, b int64) int64 { return a >> uint64(b) }})
 	return slices.Concat(list, aliases(left, "bitwise_left_shift", "__lshift__"),
 		aliases(right, "bitwise_right_shift", "__rshift__"))
+}
+
+// relations returns the comparisons, given a function that makes one from the kernel's and the names of its operands.
+func relations(relation func(name string, f kernel.Function, left, right string) operator) []operator {
+	return []operator{
+		relation("lt", kernel.Less, "self", "other"), relation("le", kernel.LessOrEqual, "self", "other"),
+		relation("gt", kernel.Less, "other", "self"), relation("ge", kernel.LessOrEqual, "other", "self"),
+		relation("eq", kernel.Equal, "self", "other"), relation("ne", kernel.NotEqual, "self", "other"),
+		relation("isnan", kernel.NotEqual, "self", "self"),
+	}
 }
 
 func bitwiseNot(c *call) *value {
@@ -110,6 +114,9 @@ func jointRanks(in []*array.Array) (ranks []*array.Array) {
 // choose returns yes where the condition holds, and no elsewhere. For floats and masks it uses the device if an operand
 // is there already. It also computes long float results there, since kernels will read them.
 func (c *call) choose(condition, yes, no *value) *value {
+	if c.movesOnDevice(yes, no) {
+		return c.chooseDoubles(condition, yes, no)
+	}
 	isLong := yes.Type.IsFloat() && condition.Len() >= longLen
 	if isInteger(yes.Type) || !isLong && !condition.IsHeavy() && !yes.IsHeavy() && !no.IsHeavy() {
 		return c.where(condition, yes, no)

@@ -113,6 +113,9 @@ func (c *call) positionOf(largest bool) *value {
 		x = c.Reshape(x, x.Len())
 	}
 	x = x.Move(c.dim(), -1)
+	if c.movesOnDevice(x) {
+		return c.Reshape(c.firstExtreme(x, largest), c.resultShape()...)
+	}
 	if !onDevice(x) || x.Dim(-1) > maxExact {
 		return c.Reshape(c.firstInOrder(x, largest), c.resultShape()...)
 	}

@@ -16,7 +16,7 @@ func hostFunctions() []unary {
 
 // digamma uses the reflection formula and the recurrence to reach the range of the asymptotic series.
 func digamma(x float64) float64 {
-	const asymptotic = 10
+	const asymptotic = 100 // From here on, the series is exact in float64.
 	switch {
 	case x == 0:
 		return math.Copysign(math.Inf(1), -x)
@@ -51,15 +51,17 @@ func integerPower(base, exponent int64) int64 {
 	return result
 }
 
-// floorDivide rounds the exact quotient down, as Python does.
-func floorDivide(a, b float32) float32 {
+func floorDivide(a, b float32) float32 { return float32(flooredQuotient(float64(a), float64(b))) }
+
+// flooredQuotient rounds the exact quotient down, as Python does.
+func flooredQuotient(a, b float64) float64 {
 	if b == 0 {
 		return a / b
 	}
-	rest := math.Mod(float64(a), float64(b))
-	quotient := math.Round((float64(a) - rest) / float64(b))
+	rest := math.Mod(a, b)
+	quotient := math.Round((a - rest) / b)
 	if rest != 0 && rest < 0 != (b < 0) {
 		quotient--
 	}
-	return float32(quotient)
+	return quotient
 }

@@ -52,7 +52,7 @@ func atenShapeOperators() []operator {
 // toCopy keeps a mask or a count on the device if the new type holds all its values.
 func toCopy(c *call) *value {
 	x, t := c.self(), c.resultType()
-	if x.IsHeavy() && (x.Type == array.Bool || isInteger(x.Type) && t == array.Int64) {
+	if x.IsHeavy() && (x.Type == array.Bool || isInteger(x.Type) && x.Type != array.Double && t == array.Int64) {
 		return x.As(t)
 	}
 	return c.convert(x, t)
@@ -97,13 +97,25 @@ func (c *call) replaceSlice(x, part *value, start, step int) *value {
 
 func arange(c *call) *value {
 	start, step, out := c.scalarArg("start", 0), c.scalarArg("step", 1), array.New(c.resultType(), c.resultShape()...)
-	for i := range out.F {
-		out.Set(i, start+float64(float64(i)*step))
+	if out.Type.IsFloat() || out.Type == array.Double {
+		for i := range out.Len() {
+			out.Set(i, start+float64(float64(i)*step))
+		}
+		return c.Static(out)
 	}
+	first, distance := c.integerArg("start", 0), c.integerArg("step", 1)
 	for i := range out.I {
-		out.I[i] = out.Type.Wrap(int64(start) + int64(i)*int64(step))
+		out.I[i] = out.Type.Wrap(first + int64(i)*distance)
 	}
 	return c.Static(out)
+}
+
+// integerArg is scalarArg for an integer, which a float64 may round.
+func (c *call) integerArg(name string, fallback int64) int64 {
+	if v := c.optionalArg(name); v != nil && v.Len() == 1 {
+		return c.Read(v).Cast(array.Int64).I[0]
+	}
+	return fallback
 }
 
 func atenCat(c *call) *value {
@@ -146,6 +158,9 @@ func flip(c *call) *value {
 func constantPad(c *call) *value {
 	x, pads := c.exact(c.self()), c.ints("pad")
 	fill := c.filled(x.Type, c.scalarArg("value", 0), nil)
+	if x.Type == array.Int64 && c.optionalArg("value") != nil {
+		fill = c.operand("value")
+	}
 	for i := 0; i+1 < len(pads); i += 2 {
 		x = c.padAxis(x, -1-i/2, pads[i], pads[i+1], fill)
 	}

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sort"
 
@@ -23,10 +24,13 @@ func order(a *array.Array, i int, b *array.Array, j int) int {
 	if a.Type.IsFloat() {
 		return cmp.Compare(-b.F[j], -a.F[i]) // Compare puts NaN first.
 	}
+	if a.Type == array.Double {
+		return cmp.Compare(-b.At(j), -a.At(i))
+	}
 	return cmp.Compare(a.I[i], b.I[j])
 }
 
-func isNaN(a *array.Array, i int) bool { return a.Type.IsFloat() && a.F[i] != a.F[i] }
+func isNaN(a *array.Array, i int) bool { return math.IsNaN(a.At(i)) }
 
 // sorted returns the first elements in order along the attribute dim, as many as the result has, and their positions.
 // Equal elements keep their order.
@@ -36,7 +40,9 @@ func (c *call) sorted(descending bool) []*value {
 	n := x.Dim(-1)
 	k := c.Int("k", n)
 	var positions *value
-	if onDevice(x) && k < n && n <= maxExact {
+	if c.movesOnDevice(x) {
+		positions = c.sortDoubles(x, k, descending)
+	} else if onDevice(x) && k < n && n <= maxExact {
 		x = c.Dense(x)
 		positions = c.Reshape(c.topPositions(c.matrix(x, -1), k, descending), with(x.Shape, x.Rank()-1, k)...)
 	} else {

@@ -10,6 +10,7 @@ import (
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/graph"
+	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/internal/runner/proto"
 )
@@ -37,7 +38,8 @@ func newTable(extra ...operator) table {
 	t := slices.Concat(extra, unaryOperators(), binaryOperators(), logicOperators(), shapeOperators(),
 		indexOperators(), reduceOperators(), linearOperators(), normOperators(), imageOperators(), resizeOperators(),
 		quantizeOperators(), recurrentOperators(), controlOperators(), selectOperators(), lossOperators(),
-		multiHeadOperators(), signalOperators(), randomOperators(), contribOperators(), stateOperators(), atenOperators())
+		multiHeadOperators(), signalOperators(), randomOperators(), contribOperators(), stateOperators(), atenOperators(),
+		float64Operators())
 	slices.SortFunc(t, func(a, b operator) int { return cmp.Compare(a.name, b.name) })
 	return t
 }
@@ -82,6 +84,7 @@ type Source struct {
 type Program struct {
 	source    Source
 	machine   *machine.Machine
+	arrays    *lazy.Graph // for float64
 	operators table
 	values    []*value // by Var: the constants, and the live values of the current run
 	constant  []bool
@@ -106,7 +109,7 @@ type step struct {
 
 // Compile folds the constants of a graph, and fuses what remains.
 func Compile(m *machine.Machine, s Source) *Program {
-	p := &Program{source: s, machine: m, operators: newTable(fusedOperators()...),
+	p := &Program{source: s, machine: m, arrays: lazy.On(m), operators: newTable(fusedOperators()...),
 		values: make([]*value, s.Vars), constant: make([]bool, s.Vars)}
 	m.KeepsHalves = m.KeepsHalves || IsFromPyTorch(s.Graph)
 	m.Fold(func() { p.main = p.compile(s.Graph) })
@@ -281,6 +284,7 @@ func (p *Program) execute(s *step) {
 			}
 		}
 	}); err != nil {
+		p.arrays.Reset()
 		abort.Errorf("%s node %q: %w", s.Op, s.Name, err)
 	}
 	p.drop(s.dying)

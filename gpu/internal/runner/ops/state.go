@@ -19,17 +19,18 @@ const variableOp, requireFiniteOp = "idlemesh.Variable", "idlemesh.RequireFinite
 // stateOperators returns the operators for the variables that a session keeps between runs, including the optimizers
 // that update them.
 func stateOperators() []operator {
-	return []operator{
-		single(variableOp, func(c *call) *value { return c.Variable(c.Name, c.in(0)) }),
-		single("idlemesh.Assign", assign),
+	copies := withFixedShapes("idlemesh.", []operator{
+		single("Assign", assign), single("Detach", func(c *call) *value { return c.Detach(c.in(0)) }),
+	})
+	return append(copies, []operator{
+		single(variableOp, variable),
 		single("idlemesh.WriteSlice", func(c *call) *value {
 			return c.WriteSlice(c.in(0), c.in(1), c.Int("dim", 0), c.in(2))
 		}),
-		single("idlemesh.Detach", func(c *call) *value { return c.Detach(c.in(0)) }),
-		single(requireFiniteOp, func(c *call) *value { return c.RequireFinite(c.float(0), c.inputs[1:]) }),
+		single(requireFiniteOp, requireFinite),
 		single("idlemesh.SGD", sgd().chained), single("idlemesh.AdamW", adamW().chained),
 		{"idlemesh.SGDStep", sgd().step}, {"idlemesh.AdamWStep", adamW().step},
-	}
+	}...)
 }
 
 // HasState reports whether a run of g depends on the runs before it.
@@ -47,6 +48,18 @@ func (p *Program) CreateVariables() {
 	}
 }
 
+// variable returns the variable with the node's name. With the attribute wide, it has that type and keeps 64 bits.
+func variable(c *call) *value {
+	t := array.Type(c.Int("wide", 0))
+	if t == 0 {
+		return c.Variable(c.Name, c.in(0))
+	}
+	if t != array.Double && t != array.Int64 && t != array.Int32 {
+		abort.Errorf("a variable of type %v cannot be wide", t)
+	}
+	return c.WideVariable(c.Name, c.in(0), t)
+}
+
 // assign takes a list of variables, followed by their new values.
 func assign(c *call) *value {
 	for i := range c.inputs {
@@ -56,8 +69,25 @@ func assign(c *call) *value {
 	if len(rest)%2 != 0 {
 		abort.Errorf("a variable has no value")
 	}
-	c.Assign(rest[:len(rest)/2], rest[len(rest)/2:])
+	variables, values := rest[:len(rest)/2], rest[len(rest)/2:]
+	for i, v := range values {
+		if v.Type == array.Double && v != variables[i] {
+			values[i] = c.Dense(c.Detach(v))
+		}
+	}
+	c.Assign(variables, values)
 	return c.in(0)
+}
+
+// requireFinite checks a tensor of float64 through the sum of its elements times zero, which is NaN or zero.
+func requireFinite(c *call) *value {
+	checked := c.inputs[1:]
+	for i, x := range checked {
+		if x != nil && x.Type == array.Double {
+			checked[i] = c.Reshape(c.zeroIfFinite(x), 1)
+		}
+	}
+	return c.RequireFinite(c.float(0), checked)
 }
 
 // An optimizer describes the operands of an optimiser's kernel.

@@ -49,11 +49,15 @@ func EncodeTensors(position int, outputs []onnx.Tensor) (pieces [][]byte, _ erro
 		if len(t.Data) == 0 {
 			continue
 		}
-		if t.Type != onnx.Float32 {
-			return nil, fmt.Errorf("the output %s is %v, but must be float32", t.Name, t.Type)
+		fields := contract.TensorHeader{Sample: uint64(position), Output: uint16(i), Axes: uint8(len(t.Shape))}
+		switch t.Type {
+		case onnx.Float32:
+		case onnx.Int64, onnx.Float64:
+			fields.Type = uint8(t.Type)
+		default:
+			return nil, fmt.Errorf("the output %s is %v, but must be float32, float64 or int64", t.Name, t.Type)
 		}
-		header := contract.Append(nil,
-			contract.TensorHeader{Sample: uint64(position), Output: uint16(i), Axes: uint16(len(t.Shape))})
+		header := contract.Append(nil, fields)
 		for _, size := range t.Shape {
 			header = contract.Append(header, contract.Axis{Size: uint32(size)})
 		}

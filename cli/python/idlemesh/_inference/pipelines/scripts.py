@@ -174,10 +174,11 @@ class ScriptedProgram:
         constants = self._program.constants
         ends = (constants.add(f"vector {n}", np.array([n], np.int64)) for n in (start, start + like.numel()))
         call = {"args": ["self"], "shape": list(like.shape)}
+        dtype = torch.float32 if like.is_floating_point() else like.dtype
         return [
             onnx.node("Slice", [HOST_VALUES, *ends], [name + " elements"]),
             onnx.node("aten.view", [name + " elements"], [name + " shaped"], **call),
-            onnx.node("aten._to_copy", [name + " shaped"], [name], **call, to=onnx.type_number(like.dtype)),
+            onnx.node("aten._to_copy", [name + " shaped"], [name], **call, to=onnx.type_number(dtype)),
         ]
 
     def _declare(self, registers: Iterable[Register]) -> None:

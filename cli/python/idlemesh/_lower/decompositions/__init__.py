@@ -9,7 +9,7 @@ from typing import Any
 from torch._decomp import decomposition_table
 
 from ..._ops.aten import is_native, name_of
-from . import convolution, elementwise, experts, indexing, layers, losses, pooling, random, resampling, views
+from . import convolution, elementwise, experts, float64, indexing, layers, losses, pooling, random, resampling, views
 from ._registry import DECOMPOSITIONS, REWRITES, Function
 
 __all__ = [
@@ -17,6 +17,7 @@ __all__ = [
     "elementwise",
     "experts",
     "find",
+    "float64",
     "indexing",
     "layers",
     "losses",

@@ -12,6 +12,7 @@ _F = TypeVar("_F", bound=Function)
 # versions of PyTorch have, or that a library defines later.
 DECOMPOSITIONS: dict[str, Function] = {}
 REWRITES: dict[str, Function] = {}
+FLOAT64: dict[str, Function] = {}
 
 
 def _registers(table: dict[str, Function], names: tuple[str, ...]) -> Callable[[_F], _F]:
@@ -30,6 +31,11 @@ def decomposes(*names: str) -> Callable[[_F], _F]:
     PyTorch's meta function gives. If it calls the same operator, the runner gets that call.
     """
     return _registers(DECOMPOSITIONS, names)
+
+
+def decomposes_float64(*names: str) -> Callable[[_F], _F]:
+    """Like decomposes, for the calls in float64 of operators that the runner has only in float32."""
+    return _registers(FLOAT64, names)
 
 
 def rewrites(*names: str) -> Callable[[_F], _F]:

@@ -125,13 +125,13 @@ def embedding_renorm(weight: Any, indices: Any, max_norm: float, order: float) -
 
 @decomposes("histc")
 def histc(x: Any, bins: int = 100, low: Any = 0, high: Any = 0) -> Any:
-    x = x.flatten().float()
+    x = x.flatten().to(torch.promote_types(x.dtype, torch.float32))
     if low == high and x.numel():
         low, high = x.amin(), x.amax()
         low, high = low - (low == high).float(), high + (low == high).float()
     counted = (x >= low) & (x <= high)
     positions = torch.where(counted, (x - low) * bins / (high - low), 0).long().clamp(max=bins - 1)
-    return x.new_zeros(bins).index_add(0, positions, counted.float())
+    return x.new_zeros(bins).index_add(0, positions, counted.to(x.dtype))
 
 
 @decomposes("searchsorted")

@@ -10,14 +10,18 @@ from ._registry import decomposes
 _DIGIT = 2**21  # Three uniform digits fill an int64, and each is exact in float32.
 
 
+def _precise(x: Any) -> torch.dtype:
+    return torch.promote_types(x.dtype, torch.float32)
+
+
 @decomposes("uniform")
 def uniform(x: Any, low: float = 0, high: float = 1, *, generator: None = None) -> Any:
-    return torch.rand(x.shape) * (high - low) + low
+    return torch.rand(x.shape, dtype=_precise(x)) * (high - low) + low
 
 
 @decomposes("normal_functional")
 def normal_like(x: Any, mean: float = 0, std: float = 1, *, generator: None = None) -> Any:
-    return torch.randn(x.shape) * std + mean
+    return torch.randn(x.shape, dtype=_precise(x)) * std + mean
 
 
 @decomposes("normal")
