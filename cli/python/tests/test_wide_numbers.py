@@ -28,6 +28,7 @@ def test_times_keep_their_differences():
         "origin": (lambda x: x - 1700000000.0625, times),
         "later": (lambda x: x > 1700000010.12, times),
         "seconds": (lambda x: x.long(), times),
+        "total": (lambda x: x.sum(dtype=torch.int64), times),
         "copy": (lambda x: x.clone(), times),
         "nanoseconds": (lambda x: (x[1:] - x[:-1]) / 1e9 + x[1:].double(), T([LARGE, LARGE + 2, LARGE + 7])),
         "range": (lambda x: torch.arange(LARGE, LARGE + 3) + F.pad(x, (1, 0), value=2**24 + 1), T([1, 2])),
@@ -107,9 +108,10 @@ def test_generated_programs():
     assert_precise(*run({f"program {seed}": generated_program(seed) for seed in range(30)}))
 
 
-def test_operator_that_lacks_float64_is_refused_with_its_line():
+@pytest.mark.parametrize("function", [lambda x: F.conv_transpose1d(x, x), lambda x: F.interpolate(x, 5, mode="linear")])
+def test_operator_that_lacks_float64_is_refused_with_its_line(function):
     with pytest.raises(idlemesh.Unsupported, match=r"(?s)only in float32.*test_wide_numbers.py, line"):
-        quote_of(lambda x: F.conv_transpose1d(x, x), doubles(2, 2, 2))
+        quote_of(function, doubles(2, 2, 2))
 
 
 class Counting(nn.Module):

@@ -38,7 +38,7 @@ def computing_type(op: Any, args: Sequence[Any], kwargs: Any, results: Any) -> t
     return dtype if dtype.is_floating_point or bind(op, args, kwargs).get("dtype") else torch.float64
 
 
-def converted(op: Any, dtype: torch.dtype, *args: Any, **kwargs: Any) -> Any:
+def converted(op: Any, dtype: torch.dtype, /, *args: Any, **kwargs: Any) -> Any:
     """Makes a call with its tensors of float64 converted to the type in which it computes."""
     args, kwargs = pytree.tree_map_only(
         torch.Tensor, lambda x: x.to(dtype) if x.dtype is torch.float64 else x, (args, kwargs)

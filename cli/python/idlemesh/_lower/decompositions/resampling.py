@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import torch
 
+from ..._base.errors import Unsupported
 from ..._ops.aten import aten
 from ._registry import decomposes, require_floats
 
@@ -35,6 +36,8 @@ def _resample_axis(x: Any, axis: int, taps: Taps) -> Any:
     terms = x[torch.tensor([[position for position, _ in row] for row in taps])]
     weights = [[weight for _, weight in row] for row in taps]
     if any(weight != 1 for row in weights for weight in row):
+        if x.dtype is torch.float64:
+            raise Unsupported("the mesh interpolates and averages windows only in float32; call .float() first")
         terms = terms * torch.tensor(weights, dtype=torch.float32).reshape(len(taps), width, *[1] * (x.dim() - 1))
     return (terms.sum(1) if width > 1 else terms.squeeze(1)).movedim(0, axis)
 
