@@ -206,6 +206,20 @@ def test_resumed_script_is_refused_if_it_differs_or_its_reply_is_gone(open_link,
         script(open_link(resume=first.usage.id), 1)
 
 
+def test_run_that_another_release_has_queued_otherwise_is_refused_and_kept(open_link):
+    with mock.patch("idlemesh._base.cache.package_key", return_value="earlier"):
+        first = open_link()
+        earlier = script(first, 3)
+        first.close(has_succeeded=False)
+    refused = open_link(resume=first.usage.id)
+    with pytest.raises(idlemesh.InvalidInput, match="another release.*state is kept"):
+        refused.send(setup_request(), 1001)
+    refused.close(has_succeeded=False)
+    same = open_link(resume=first.usage.id)
+    assert script(same, 4)[:3] == earlier
+    assert_same(final_weight(same), WEIGHT + 6)
+
+
 def test_last_large_reply_is_read_again(open_link):
     first = open_link()
     earlier = script(first, 1)

@@ -3,6 +3,7 @@
 The cache only saves time, so a missing, damaged or unwritable entry is never an error. Processes may share it.
 """
 
+import functools
 import hashlib
 import os
 import shutil
@@ -12,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from .errors import Error
+from .source import PACKAGE
 
 _MAX_BYTES = 256 << 20
 _MAX_ENTRIES = 2000
@@ -41,6 +43,12 @@ def key(*parts: bytes | str) -> str:
     """Returns the name of the entry that is computed from the parts."""
     hashes = (hashlib.sha256(x.encode(errors="surrogatepass") if isinstance(x, str) else x).digest() for x in parts)
     return hashlib.sha256(b"".join(hashes)).hexdigest()
+
+
+@functools.cache
+def package_key() -> str:
+    """Identifies this package by its source, since a clone has no version."""
+    return key(*(path.read_bytes() for path in sorted(Path(PACKAGE).rglob("*.py"))))
 
 
 def _checksum(key: str, data: bytes) -> bytes:

@@ -1,27 +1,19 @@
 """Names the entries of the cache for a recording's graph, and for the verdict of its comparison with eager PyTorch."""
 
-import functools
 import os
 import sys
 from collections.abc import Collection, Iterable
-from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any
 
 import torch
 
 from .._base import cache
-from .._base.source import PACKAGE, is_users
+from .._base.source import is_users
 from .._capture.recording import Recording, arguments
 from .._capture.scalars import Slots, digest
 from .._capture.snapshot import Snapshot
 from .._ops.aten import aten, is_custom, runner_operators
-
-
-@functools.cache
-def _package() -> str:
-    """Identifies this package by its source, since a clone has no version."""
-    return cache.key(*(path.read_bytes() for path in sorted(Path(PACKAGE).rglob("*.py"))))
 
 
 def _key(recording: Recording, ignored_scalars: Collection[int], *others: Any) -> str | None:
@@ -29,7 +21,7 @@ def _key(recording: Recording, ignored_scalars: Collection[int], *others: Any) -
     names = {op: str(op) for op in {call.op for call in recording.calls}}
     if any(map(is_custom, names)):
         return None
-    tools = _package(), torch.__version__, torch.version.git_version, sorted(runner_operators())
+    tools = cache.package_key(), torch.__version__, torch.version.git_version, sorted(runner_operators())
     calls = [(names[call.op], *call[1:]) for call in recording.calls]
     scalars = [type(x) if index in ignored_scalars else x for index, x in enumerate(recording.scalars)]
     ends = recording.inputs, recording.results, recording.assigned, sorted(recording.overwritten)

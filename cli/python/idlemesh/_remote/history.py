@@ -3,12 +3,13 @@
 from itertools import takewhile
 from pathlib import Path
 
+from .._base import cache
 from .._base.errors import InvalidInput, NotFound
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus
 from .._format.contract import HELD_FILE, JOURNAL_FILE
 from .service import end
-from .usage import RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
+from .usage import RELEASE_LABEL, RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
 
 OLD_RUN = "old_run"  # This is the code of the error for a run whose jobs have no journal.
 
@@ -52,6 +53,10 @@ def take_over(usage: Usage) -> list[JobStatus]:
     usage.jobs[:] = [status["job"] for status in reversed(statuses)]
     usage.spent = spent / MICROCREDITS
     return statuses
+
+
+def is_of_this_release(status: JobStatus) -> bool:
+    return _labels(status).get(RELEASE_LABEL) == cache.package_key()
 
 
 def download_state(run: str, statuses: list[JobStatus], directory: Path) -> bool:

@@ -162,7 +162,7 @@ class Link:
         self._saved_state = tempfile.TemporaryDirectory(prefix="idlemesh-")
         directory = Path(self._saved_state.name)
         if history.download_state(self.usage.id, statuses, directory):
-            self._replay = Replay(self.usage.id, directory, self._archive)
+            self._replay = Replay(self.usage.id, directory, self._archive, history.is_of_this_release(statuses[0]))
         self._must_resume = False
 
     def _answer(self, replay: Replay, commands: Sequence[Command], stamp: Stamp) -> dict[int, Array]:

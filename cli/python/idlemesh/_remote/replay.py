@@ -28,7 +28,8 @@ _ADVICE = "keep resume, and also let the script start from its latest checkpoint
 class Replay:
     """Follows a journal up to the state that was saved with it."""
 
-    def __init__(self, run: str, directory: Path, archive: Archive) -> None:
+    def __init__(self, run: str, directory: Path, archive: Archive, is_of_this_release: bool) -> None:
+        self._is_of_this_release = is_of_this_release
         self._run = run
         self._archive = archive
         self.state: dict[str, PathLike] = {name: directory / name for name in (HELD_FILE, JOURNAL_FILE)}
@@ -97,11 +98,15 @@ class Replay:
                 self._alive.update(command.tensors)
 
     def _require_same(self, stamp: Stamp, checksum: int, is_long_enough: bool = True) -> None:
-        if stamp.checksum != checksum or not is_long_enough:
-            raise InvalidInput(
-                f"in its request {stamp.number:,} to the mesh, the script computes something else than {self._run}; "
-                "give it the same arguments, data and seed, or leave out resume"
-            )
+        if stamp.checksum == checksum and is_long_enough:
+            return
+        problem = f"in its request {stamp.number:,} to the mesh, the script computes something else than {self._run}"
+        if self._is_of_this_release:
+            raise InvalidInput(f"{problem}; give it the same arguments, data and seed, or leave out resume")
+        raise InvalidInput(
+            f"{problem}, which another release of idlemesh has started. Releases may draw other random numbers and "
+            f"make other checks. The run's state is kept: continue it with that release, or {_ADVICE}"
+        )
 
     def _lacks_values(self) -> NotFound:
         return NotFound(f"this machine no longer has the tensors that {self._run} has read here; {_ADVICE}")

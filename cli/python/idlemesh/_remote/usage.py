@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from .._base import cache
 from .._base.errors import InsufficientFunds
 from .._base.options import labels_of
 from .._client import jobs, meshctl
@@ -17,6 +18,7 @@ from .._format.precision import Precision, runner_arguments
 RUN_PREFIX = "run-"
 RUN_LABEL = "idlemesh.script"  # This label holds the ID that all jobs of the run share.
 SPENT_LABEL = "idlemesh.spent"  # This label holds the microcredits of the run's earlier jobs, which may get erased.
+RELEASE_LABEL = "idlemesh.release"  # This label identifies the package, which decides what a script queues.
 
 
 def _new_id() -> str:
@@ -72,6 +74,7 @@ class Submitter:
         """Returns the options with what is left of the budget. Only that budget limits a job's time by default."""
         spent = round(self.usage.spent * MICROCREDITS)
         labels = labels_of(self._options) | {RUN_LABEL: self.usage.id, SPENT_LABEL: spent}
+        labels[RELEASE_LABEL] = cache.package_key()
         options = {"timeout": "24h", **self._options, "label": labels}
         total = options.get("max_total")
         if total is None or not spent:
