@@ -21,8 +21,13 @@ pytestmark = pytest.mark.usefixtures("unquoted")
 
 @pytest.fixture(autouse=True)
 def unseen_weight(monkeypatch):
-    """The package does not look into a library's modules."""
+    """Gives a library a variable."""
     monkeypatch.setattr(math, "weight", 1.0, raising=False)
+
+
+def unseen():
+    """The package does not follow a name that is computed."""
+    return vars(math)["weight"]
 
 
 def changing_at(step, batches):
@@ -38,26 +43,26 @@ def losses(step, loader, **options):
 
 @pytest.mark.parametrize("step", [3, 17, 40, 99])
 def test_unseen_change_within_an_epoch_is_refused_with_its_line(step):
-    with pytest.raises(idlemesh.Unsupported, match=r"(?s)trace_every_step=True.*test_audits.py.*math.weight"):
-        losses(lambda x: x * math.weight, changing_at(step, [torch.ones(())] * 100))
+    with pytest.raises(idlemesh.Unsupported, match=r"(?s)trace_every_step=True.*test_audits.py.*unseen"):
+        losses(lambda x: x * unseen(), changing_at(step, [torch.ones(())] * 100))
 
 
 def test_unseen_change_is_found_in_a_trace_that_the_last_step_does_not_use():
     batches = [torch.ones(n) for n in (1, 2) * 6]
     with pytest.raises(idlemesh.Unsupported, match="steps 5 to 11"):
-        losses(lambda x: x * math.weight if len(x) == 1 else x.sum(), changing_at(8, batches))
+        losses(lambda x: x * unseen() if len(x) == 1 else x.sum(), changing_at(8, batches))
 
 
 def test_unseen_change_is_followed_if_every_step_is_traced():
     loader = changing_at(6, [torch.ones(())] * 8)
-    assert losses(lambda x: x * math.weight, loader, trace_every_step=True) == [1] * 6 + [2] * 2
+    assert losses(lambda x: x * unseen(), loader, trace_every_step=True) == [1] * 6 + [2] * 2
 
 
 def test_callback_runs_once_in_each_epoch_and_its_unseen_change_is_followed():
     def double():
         math.weight *= 2
 
-    got = losses(lambda x: x * math.weight, [torch.ones(())] * 5, epochs=3, after_epoch=double)
+    got = losses(lambda x: x * unseen(), [torch.ones(())] * 5, epochs=3, after_epoch=double)
     assert got == [1] * 5 + [2] * 5 + [4] * 5 and math.weight == 8
 
 
@@ -173,3 +178,54 @@ def test_map_follows_a_file_that_its_module_reads(tmp_path):
 
     weights = [1] * 4 + [2] * 2 + [1] * 2
     assert [float(y) for y in idlemesh.map(Weighted(), batches(), progress=False)] == weights
+
+
+LIBRARY = """
+factor, settings = 1.0, {"loss": {"factor": 1.0}}
+
+class Layer:
+    factor = 1.0
+
+    def scaled(self, x):
+        return x * self.factor * factor * settings["loss"]["factor"]
+"""
+
+
+@pytest.mark.parametrize("place", ["attribute", "global", "class", "item", "array", "list"])
+@pytest.mark.parametrize("function", ["loop", "map"])
+def test_change_that_reverts_between_two_audits_is_followed(place, function):
+    library = types.ModuleType("library")
+    exec(compile(LIBRARY, "/site-packages/library.py", "exec"), vars(library))  # noqa: S102
+    layer, array, numbers = library.Layer, np.ones(100_000), [1.0] * 20_000
+    layer.__module__ = "math"
+    change = {
+        "attribute": lambda value: setattr(math, "weight", value),
+        "global": lambda value: setattr(library, "factor", value),
+        "class": lambda value: setattr(layer, "factor", value),
+        "item": lambda value: library.settings["loss"].update(factor=value),
+        "array": lambda value: array.put(-1, value),
+        "list": lambda value: numbers.__setitem__(-1, value),
+    }[place]
+    weights = [1.0] * 5 + [2.0] * 4 + [1.0] * 3
+
+    class Weighted(nn.Module):
+        def forward(self, x):
+            return layer().scaled(x) * math.weight * float(array[-1]) * numbers[-1]
+
+    def batches():
+        for weight in weights:
+            change(weight)
+            yield torch.ones(())
+
+    if function == "loop":
+        assert losses(Weighted(), batches()) == weights
+    else:
+        assert [float(y) for y in idlemesh.map(Weighted(), batches(), progress=False)] == weights
+
+
+def test_step_that_counts_in_a_library_is_never_skipped():
+    def step(x):
+        math.weight += 1
+        return x * (1 + (math.weight > 7))
+
+    assert losses(step, [torch.ones(())] * 9) == [1] * 6 + [2] * 3

@@ -92,7 +92,7 @@ def members(x: Any) -> dict[str, Any] | None:
         return _members_of_loader(x)
     if isinstance(x, type):
         own = {f".{name}": value for name, value in vars(x).items() if name == "__call__" or name[:2] != "__"}
-        return own | {".__base__": x.__base__} if _is_users_class(x) else None
+        return own | {".__base__": x.__base__} if is_users_class(x) else None
     if isinstance(x, ModuleType):
         return _members_of_module(x)
     has_attributes = hasattr(x, "__dict__") or _slots(x)
@@ -174,7 +174,7 @@ def _attributes(x: Any, omitted: Any) -> dict[str, Any]:
     for name, slot in _slots(x).items():
         with suppress(AttributeError):  # The slot has no value yet.
             own[f".{name}"] = slot.__get__(x)
-    if _is_users_class(type(x)):
+    if is_users_class(type(x)):
         own[".__class__"] = type(x)
     return own
 
@@ -287,7 +287,7 @@ def _names_in(code: CodeType, suffixes: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names(code)))
 
 
-def _is_users_class(kind: type) -> bool:
+def is_users_class(kind: type) -> bool:
     return kind.__module__ == "__main__" or is_users(getattr(sys.modules.get(kind.__module__), "__file__", None))
 
 

@@ -10,6 +10,7 @@ import contextvars
 import ctypes
 import gc
 import itertools
+import marshal
 import operator
 import os
 import queue
@@ -38,7 +39,10 @@ _WITH_ATTRIBUTES = (
 _PARTS_OF_LOADER = ("dataset", "sampler", "batch_sampler", "collate_fn")
 _CONTAINERS = (dict, list, tuple, set, collections.deque)
 _WATCHED = (np.ndarray, Iterator, contextvars.ContextVar, *_BUFFERS, *_WITH_ATTRIBUTES, *_CONTAINERS)
-# The objects are summarised before every step, so only the start of a large one is read.
+# The objects are summarised before every step. Those within a dataset or an iterator are data for the loader, so only
+# their start is read. Any other is read in full, unless recording the step would be faster.
+_MAX_BYTES = 64 << 20
+_MAX_LENGTH = 1 << 20
 _MAX_ELEMENTS = 1 << 14
 _MAX_ITEMS = 16
 _MAX_DEPTH = 3
@@ -46,12 +50,16 @@ _ENVIRONMENT = "os.environ"
 
 
 def summaries_of(snapshot: Snapshot) -> dict[str, Hashable]:
-    """Describes the present state of a snapshot's opaque objects and of the environment variables, by their names."""
+    """Describes the present state of a snapshot's opaque objects and of the environment variables, by their names.
+
+    An object that is too large to describe has None.
+    """
     objects = {name_of(path): x for path, x in snapshot.opaque if _is_watched(x)}
     for path, loader in snapshot.instances(DataLoader):
         parts = (name for name in _PARTS_OF_LOADER if hasattr(vars(loader).get(name), "__dict__"))
         objects |= {f"{name_of(path)}.{name}": vars(vars(loader)[name]) for name in parts}
     summaries = {name: _summary(x, _MAX_DEPTH) for name, x in objects.items()}
+    summaries |= {name: _whole(x) for name, x in objects.items() if _is_read_in_full(x)}
     encoded = getattr(os.environ, "_data", os.environ)  # Decoding the variables would take longer than a step.
     summaries[_ENVIRONMENT] = tuple(encoded.values())
     return summaries
@@ -73,6 +81,23 @@ class Watch:
 def _is_watched(x: Any) -> bool:
     # A file is an iterator too, but writing to a log must not count as a change.
     return isinstance(x, _WATCHED) and not hasattr(x, "write")
+
+
+def _is_read_in_full(x: Any) -> bool:
+    return x.flags.writeable if isinstance(x, np.ndarray) else isinstance(x, (*_BUFFERS, *_CONTAINERS))
+
+
+def _whole(x: Any) -> Hashable | None:
+    """Returns a value that differs once any element or item has changed, or None if there are too many."""
+    if not isinstance(x, _CONTAINERS):
+        elements = x if isinstance(x, np.ndarray) else memoryview(x)
+        return None if elements.nbytes > _MAX_BYTES else zlib.crc32(elements.tobytes())
+    if len(x) > _MAX_LENGTH:
+        return None
+    items = list(_parts(x))
+    is_plain = set(map(type, items)).issubset(PRIMITIVES)
+    version = 2  # Later versions of the format depend on the counts of references.
+    return _summary(x, _MAX_DEPTH), zlib.crc32(marshal.dumps(items if is_plain else [*map(id, items)], version))
 
 
 def _summary(x: Any, depth: int) -> Hashable:

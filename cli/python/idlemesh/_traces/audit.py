@@ -80,6 +80,10 @@ class Auditor:
         for baseline in list(self._unaudited):
             self._check(baseline)
 
+    def forget(self) -> None:
+        """Drops the pending audits, because something that no retrace can restore has changed at a known call."""
+        self._unaudited.clear()
+
     def _check(self, baseline: Baseline) -> None:
         """Records a reused trace's call again, and raises Unsupported if it differs although its guards still hold."""
         first, last = self._unaudited.pop(baseline)

@@ -13,6 +13,7 @@ from .._dynamic_shapes.recordings import DynamicRecordings, Example, Probe
 from . import outside
 from .audit import Auditor, Baseline
 from .guards import Frame, Guards, ReadGuard
+from .libraries import LibraryVariables
 from .outside import Access
 
 NEW_OUTCOME = "what Python reads of the batch"
@@ -64,6 +65,7 @@ class TraceCache(Generic[Graph, SideEffects]):
         """Whether two recordings under the same guards have disagreed. No trace is reused from then on."""
         self._auditor = auditor
         self._reuses = reuses
+        self._variables = LibraryVariables()
         self._entries: dict[Hashable, _Entry[Graph, SideEffects]] = {}  # The keys are values of Guards.key.
         # This has the values that Python has read from the batch, by Guards.values and then by outcome.
         self._answers: dict[Hashable, dict[Hashable, Sequence[torch.Tensor]]] = {}
@@ -76,6 +78,7 @@ class TraceCache(Generic[Graph, SideEffects]):
         After a miss, their outcome is only a guess, which guards_of corrects. If the caller passes a probe, a trace
         also serves the other lengths that its dynamic recording covers.
         """
+        self._follow_libraries()
         guards = Guards.of(frame)
         if not guards.is_cacheable or not self._reuses or self.is_erratic:
             return guards.uncacheable()
@@ -103,13 +106,14 @@ class TraceCache(Generic[Graph, SideEffects]):
         Watching slows Python down, so only a call that can confirm a trace is watched.
         """
         entry = self._entry(guards)
-        return nullcontext([]) if entry is None or entry.was_impure else outside.watching()
+        return nullcontext([]) if entry is None or entry.was_impure else outside.watching(self._variables)
 
     def note_reuse(self, guards: Guards, position: int) -> None:
         """Takes note that the call at a position in the run has replayed a trace. That may start an audit."""
         baseline = self._entries[guards.key].baseline
         assert baseline is not None
         self._auditor.note_reuse(baseline, position)
+        self._variables.have_changed()  # A probe or an audit has run the user's code, but has been undone.
 
     def guards_of(self, looked_up: Guards, recording: Recording) -> Guards:
         """Returns the result of lookup with the true outcome, which is known only once the call has been recorded."""
@@ -141,6 +145,7 @@ class TraceCache(Generic[Graph, SideEffects]):
         It returns None if the two cannot be compared yet.
         """
         guards = trace.guards
+        self._variables.have_changed()  # What a recording itself changes, such as a cache, is left to the audits.
         if not guards.is_cacheable:
             return
         outcomes = _put(self._answers, guards.values, self._answers.get(guards.values, {}), _MAX_TRACES)
@@ -165,7 +170,9 @@ class TraceCache(Generic[Graph, SideEffects]):
 
     def audit(self) -> None:
         """Raises Unsupported unless every trace that has been reused since its last audit still holds."""
+        self._follow_libraries()
         self._auditor.audit()
+        self._variables.have_changed()
 
     def doubt(self) -> None:
         """Makes every trace wait for a new confirmation, because other code of the user has run."""
@@ -180,6 +187,12 @@ class TraceCache(Generic[Graph, SideEffects]):
         self._entries.clear()
         self._answers.clear()
         self._dynamic.clear()
+
+    def _follow_libraries(self) -> None:
+        """Records all calls again if a library's variable has changed, which would also fail the earlier audits."""
+        if self._variables.have_changed():
+            self._auditor.forget()
+            self.doubt()
 
     def _entry(self, guards: Guards) -> _Entry[Graph, SideEffects] | None:
         return self._entries.get(guards.key) if guards.is_cacheable else None

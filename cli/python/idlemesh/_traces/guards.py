@@ -36,13 +36,18 @@ class Frame:
     """
 
 
+def _opaque_objects(frame: Frame) -> Hashable | None:
+    summaries = tuple(summaries_of(frame.snapshot).values())
+    return None if None in summaries else summaries
+
+
 OBJECTS = "an object that the call can reach"
 
 VALUE_GUARDS: Mapping[str, Callable[[Frame], Hashable | None]] = {
     "the function": lambda frame: frame.function,
     OBJECTS: lambda frame: frame.fingerprint,
     "a Python value in the batch": lambda frame: frame.batch.kind(),
-    "an iterator, a large array or os.environ": lambda frame: tuple(summaries_of(frame.snapshot).values()),
+    "an iterator, a large array or os.environ": _opaque_objects,
 }
 """Maps the name that a warning gives each guarded value to the function that reads the value.
 

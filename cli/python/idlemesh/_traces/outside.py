@@ -14,6 +14,7 @@ from types import CodeType, FrameType, FunctionType, MethodType
 from typing import Any, NamedTuple
 
 from .._base.source import PACKAGE, Location, callers, is_library, is_users, located
+from .libraries import LibraryVariables
 
 # The generators of random, NumPy and PyTorch are among these, because a recording compares their states.
 _COMPUTING = frozenset(
@@ -41,12 +42,12 @@ class _Monitor:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._watched: dict[int, list[Access]] = {}
+        self._watched: dict[int, tuple[list[Access], LibraryVariables]] = {}
         self._tool: int | None = None
 
     @contextmanager
-    def watching(self) -> Iterator[list[Access]]:
-        """Yields a list that gets this thread's first access within the context."""
+    def watching(self, variables: LibraryVariables) -> Iterator[list[Access]]:
+        """Yields a list that gets this thread's first access within the context, and adds to the variables."""
         accesses: list[Access] = []
         thread = threading.get_ident()
         with self._lock:
@@ -54,9 +55,12 @@ class _Monitor:
                 self._start()
             if self._tool is None:
                 accesses.append(Access("functions that cannot be watched while sys.monitoring is taken", ()))
-            self._watched[thread] = accesses
+            self._watched[thread] = accesses, variables
         try:
             yield accesses
+            counter = variables.counter()
+            if counter is not None:
+                accesses.append(Access(f"code that changes the variable {counter}", ()))
         finally:
             with self._lock:
                 self._watched.pop(thread, None)
@@ -69,14 +73,23 @@ class _Monitor:
         if self._tool is not None:
             monitoring.use_tool_id(self._tool, "idlemesh")
             monitoring.register_callback(self._tool, monitoring.events.CALL, self._note_call)
-            monitoring.set_events(self._tool, monitoring.events.CALL)
+            monitoring.register_callback(self._tool, monitoring.events.PY_START, self._note_start)
+            monitoring.set_events(self._tool, monitoring.events.CALL | monitoring.events.PY_START)
+
+    def _note_start(self, code: CodeType, _: int) -> Any:
+        if not is_users(code.co_filename) and not is_library(code.co_filename):
+            return sys.monitoring.DISABLE
+        watched = self._watched.get(threading.get_ident())
+        if watched is not None and code.co_name != "<module>":
+            watched[1].note(sys._getframe(1))
+        return None
 
     def _note_call(self, code: CodeType, _: int, function: Any, first_argument: Any) -> Any:
         if code.co_filename.startswith(PACKAGE):
             return sys.monitoring.DISABLE
         if type(function) is FunctionType:
             return None
-        accesses = self._watched.get(threading.get_ident())
+        accesses, _variables = self._watched.get(threading.get_ident(), (None, None))
         if accesses is None or accesses:
             return None
         name = _name_if_outside(function, first_argument)
