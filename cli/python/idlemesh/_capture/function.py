@@ -11,6 +11,7 @@ import torch
 
 from .._base.errors import Unsupported
 from .._base.tree import Structure, flatten, is_tensor
+from .._ops.encoder import PADDING
 from .environment import WhileRecording, compiling
 from .placeholder import Layout, refuse
 from .queries import Evaluator
@@ -110,7 +111,7 @@ class Tracer:
 
 @contextmanager
 def _recording(recorder: Recorder) -> Iterator[None]:
-    with compiling(True), WhileRecording(recorder), recorder:
+    with compiling(True), PADDING.applied(), WhileRecording(recorder), recorder:
         yield
 
 

@@ -31,6 +31,7 @@ from .._capture.state import State
 from .._lower.passes import trace
 from .._ops.aten import HALVES, aten
 from .._ops.cross_entropy import LINEAR_CROSS_ENTROPY, linear_loss_and_gradients
+from .._ops.encoder import PADDING
 from .keys import verdict_key
 from .replay import NO_SLOTS, graph_inputs, lower
 from .shrinking import call_in_float32, matmul_flop, plain_descent, shrunk
@@ -249,7 +250,7 @@ class Comparison:
         seconds = _SECONDS * _SHRUNK_FACTOR if self.is_shrunk else _SECONDS
         try:
             with _undone(changeable):
-                with OnCPU(), SameValues(self.recording.draws, self._stand_ins, seconds):
+                with PADDING.applied(), OnCPU(), SameValues(self.recording.draws, self._stand_ins, seconds):
                     results = self.function(self.batch.structure.fill(inputs))
                 results = {name: self._stand_ins.get(id(x), x) for name, x in results.items()}
                 outcome = {name: x.detach().clone() for name, x in results.items() if name in self.recording.results}

@@ -14,10 +14,11 @@ import torch.utils._device
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from .._base.errors import Error
-from .._base.patching import wrap
+from .._base.patching import assign, wrap
 from .._capture.state import before_tracing
 from .._client.jobs import Quote
 from .._format.precision import Precision
+from .._ops.encoder import PADDING
 from .._remote.link import Link
 from . import arrays, comparison, hosts, loading
 from .collector import Collector
@@ -93,7 +94,12 @@ class Session:
         patch(torch.utils._device.DeviceContext, "__torch_function__", functools.partial(_with_default, functions))
         loading.keep_devices(self._undo)
         patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
-        patch(torch.autocast, "__init__", lambda create, context, *_, **__: create(context, "cpu", None, False))
+        autocast = _Autocast()
+        patch(torch.autocast, "__init__", _Autocast.create)
+        patch(torch.autocast, "__enter__", autocast.enter)
+        patch(torch.autocast, "__exit__", autocast.leave)
+        assign(PADDING, "is_autocast_enabled", lambda: autocast.is_enabled[-1], self._undo)
+        self._undo.enter_context(PADDING.applied())
         patch(torch.inference_mode, "__enter__", _enter_without_gradients)
         patch(torch.inference_mode, "__exit__", lambda _, mode, *error: mode._plain.__exit__(*error))
         for name, form in itertools.product(("adam", "adamw"), ("_single_tensor_", "_multi_tensor_")):
@@ -213,6 +219,30 @@ class Session:
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if any(isinstance(x, DeviceTensor) for group in optimizer.param_groups for x in group["params"]):
             self._dispatcher.end_step()
+
+
+class _Autocast(threading.local):
+    """Turns autocast off, but follows whether the script has asked for the GPU's."""
+
+    def __init__(self) -> None:
+        self.is_enabled = [False]
+
+    @staticmethod
+    def create(
+        create: Any, context: Any, /, device_type: str, dtype: Any = None, enabled: bool = True, *_: Any, **__: Any
+    ) -> None:
+        create(context, "cpu", None, False)
+        context._on_gpu = enabled if device_type == "cuda" else None
+
+    def enter(self, enter: Any, context: Any) -> Any:
+        asked = getattr(context, "_on_gpu", None)
+        self.is_enabled.append(self.is_enabled[-1] if asked is None else asked)
+        return enter(context)
+
+    def leave(self, leave: Any, /, *args: Any) -> Any:
+        if len(self.is_enabled) > 1:
+            self.is_enabled.pop()
+        return leave(*args)
 
 
 def _with_default(
