@@ -83,11 +83,11 @@ func (a *Array) Nonzero() *Array {
 }
 
 // OneHot adds a last axis of length n, which is 1 at the position that an element names, and 0 elsewhere. It is NumPy's
-// eye(n)[a], and gives untyped floats as Eye does.
+// eye(n)[a], and gives Float32.
 func (a *Array) OneHot(n int) *Array {
 	return a.then(func() *Array {
 		isHot := a.checkedPositions(n).fromStart(n).ExpandDims(-1).Equal(Arange(count([]int{n})))
 		abort.On(isHot.Err())
-		return isHot.untypedFloats()
+		return isHot.as(Float32)
 	})
 }

@@ -65,7 +65,9 @@ func (a *Array) Histogram(edges *Array) *Array {
 func (a *Array) WeightedHistogram(weights, edges *Array) *Array {
 	return a.then(func() *Array {
 		abort.On(weights.Err())
-		weights.refuseBooleans()
+		if weights.Size() > 0 {
+			weights.refuseBooleans()
+		}
 		return sumWeights(a.binsBetween(edges), weights, weights.dtype, edges.Size()+1).Slice(0, 1, -1)
 	})
 }

@@ -42,6 +42,7 @@ func (a *Array) Log10() *Array {
 // logarithm returns the logarithms to a base, given its natural logarithm and its powers from least to most. An element
 // that is such a power gets exactly its exponent.
 func (a *Array) logarithm(ofBase float64, least, most int, power func(int) float64) *Array {
+	const nearly = 0x1p-13 // A subnormal number may be the nearest to a power, and yet far from it.
 	return a.function(func(x *Array) *Array {
 		powers := make([]float64, most-least+1)
 		for i := range powers {
@@ -49,7 +50,7 @@ func (a *Array) logarithm(ofBase float64, least, most int, power func(int) float
 		}
 		result := x.Log().Mul(1 / ofBase)
 		exponents := result.Round().as(Int32).Clip(least, most)
-		isPower := FromSlice(powers).as(x.dtype).At(exponents.Sub(least)).Equal(x).And(result.IsFinite())
+		isPower := FromSlice(powers).as(x.dtype).At(exponents.Sub(least)).Equal(x).And(result.Sub(result.Round()).Abs().Less(nearly))
 		return Where(isPower, exponents.as(x.dtype), result)
 	})
 }
@@ -68,6 +69,9 @@ func (a *Array) ofTwo(x Operand, f func(a, b *Array) *Array) *Array {
 	return a.then(func() *Array {
 		b := toArray(x)
 		t := resultType(a, b).inexact()
+		if a.typing == typed && b.typing == typed && a.dtype.isWhole() && b.dtype.isWhole() {
+			t = commonType(a.dtype.inexact(), b.dtype.inexact())
+		}
 		a, b := a.as(t), b.as(t)
 		a.requireReal()
 		return f(a, b)

@@ -119,7 +119,11 @@ func (g *Graph) disown() {
 			n.handle = weak.Make(t)
 			t.inputs = nil
 			clear(t.room[:])
-			g.uncollectedLen += max(n.len, nodeLen)
+			if n.kind == view { // As a rule, it takes no memory.
+				g.uncollectedLen += nodeLen
+			} else {
+				g.uncollectedLen += max(n.len, nodeLen)
+			}
 		}
 		n.owner = nil
 	}
