@@ -50,7 +50,8 @@ func (a *Array) logarithm(ofBase float64, least, most int, power func(int) float
 		}
 		result := x.Log().Mul(1 / ofBase)
 		exponents := result.Round().as(Int32).Clip(least, most)
-		isPower := FromSlice(powers).as(x.dtype).At(exponents.Sub(least)).Equal(x).And(result.Sub(result.Round()).Abs().Less(nearly))
+		isNearlyWhole := result.Sub(result.Round()).Abs().Less(nearly)
+		isPower := FromSlice(powers).as(x.dtype).At(exponents.Sub(least)).Equal(x).And(isNearlyWhole)
 		return Where(isPower, exponents.as(x.dtype), result)
 	})
 }
