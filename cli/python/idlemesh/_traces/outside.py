@@ -10,7 +10,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from types import CodeType, FrameType, FunctionType, MethodType
+from types import CodeType, FrameType, FunctionType, MethodType, NoneType
 from typing import Any, NamedTuple
 
 from .._base.source import PACKAGE, Location, callers, is_library, is_users, located
@@ -27,6 +27,7 @@ _COMPUTING = frozenset(
 )
 _READERS = frozenset(("open", "input", "fromfile", "from_file"))  # Those modules have these exceptions.
 _PATH_FUNCTIONS = ("fspath", "_path_normpath", "_path_splitroot_ex")  # These only handle the text of a path.
+_ABSENT_OR_PYTHON = (NoneType, FunctionType, classmethod)
 _TOOLS = (4, 3)  # Python reserves the other IDs of sys.monitoring for debuggers, profilers and the like.
 
 
@@ -129,7 +130,9 @@ def _native_module(function: Any) -> str | None:
     if isinstance(module, str) or owner is None:
         return module if isinstance(module, str) else type(function).__module__
     bases = (owner if issubclass(type(owner), type) else type(owner)).__mro__
-    return str(next((base for base in bases if function.__name__ in vars(base)), type).__module__)
+    # A method that super() has found is hidden by one in Python.
+    definers = (base for base in bases if not isinstance(vars(base).get(function.__name__), _ABSENT_OR_PYTHON))
+    return str(next(definers, type).__module__)
 
 
 def _is_part_of_call(frame: FrameType) -> bool:
