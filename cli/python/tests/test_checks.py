@@ -75,6 +75,45 @@ def test_error_names_its_own_line_and_not_an_earlier_one_with_the_same_calls():
         F.cross_entropy(model(torch.ones(4, 3)), bad).item()
 
 
+UNUSED = {
+    "index": lambda x, n: x[n * 9],
+    "write": lambda x, n: x.clone().index_fill_(0, n * 9, 1),
+    "shape": lambda x, n: torch.zeros_like(x.gather(0, n[:, None] * 9)),
+    "divisor": lambda x, n: n // (n - 1),
+}
+
+
+def use_nothing(name, x, n):
+    UNUSED[name](x, n)
+    return x.sum()
+
+
+@pytest.mark.parametrize("name", UNUSED)
+def test_script_fails_for_an_unused_result(name):
+    with pytest.raises(idlemesh.JobFailed, match=f'(?s)test_checks.py, line .*"{name}"'), on_mesh():
+        x = logits_on_mesh()
+        use_nothing(name, x, torch.zeros(2, dtype=torch.int64) * x[0, :1].long()).item()
+        use_nothing(name, x, torch.ones(2, dtype=torch.int64) + 0 * x[0, :1].long()).item()
+
+
+class Calling(nn.Module):
+    def __init__(self, function):
+        super().__init__()
+        self.scale, self.function = nn.Parameter(torch.ones(4, 2)), function
+
+    def forward(self, n):
+        return self.function(self.scale, (n * self.scale[0]).long())
+
+
+@pytest.mark.parametrize("name", [*UNUSED, "maximum"])
+def test_map_fails_for_an_unused_result_or_an_empty_selection(name):
+    model = Calling(lambda x, n: use_nothing(name, x, n) if name in UNUSED else x[0][n == 0].max() * 8)
+    results = idlemesh.map(model, [torch.zeros(2), torch.ones(2)], progress=False)
+    assert next(results) == 8
+    with pytest.raises(idlemesh.JobFailed, match="test_checks.py, line"):
+        next(results)
+
+
 class Guarded(nn.Module):
     def __init__(self):
         super().__init__()

@@ -19,7 +19,7 @@ from .checksums import Checksum
 from .eager import evaluate, laid_out, pending_elements
 from .graphs import Compiled, Graphs, Refused
 from .outbox import Outbox
-from .segment import Segment, Structures, changed_buffers, needed_entries
+from .segment import Segment, Structures, changed_buffers, must_run, needed_entries
 from .signatures import Route
 from .statistics import Statistics
 from .step import Boundary, Phase, Step
@@ -357,10 +357,13 @@ class Executor:
         """Runs each part as a graph of its own."""
         segments = []
         for part in reversed(parts):
-            wanted = _results_of(part, needed_later)
+            wanted = _results_of(part, needed_later) or changed_buffers(list(filter(must_run, part)))
             if wanted:
-                segments.append(Segment(part, wanted, self._structures))
-                needed_later = needed_later.union(segments[-1].inputs)
+                segment = Segment(part, wanted, self._structures)
+                if segment.unchecked:
+                    segment = Segment(part, wanted | changed_buffers(segment.unchecked), self._structures)
+                segments.append(segment)
+                needed_later = needed_later.union(segment.inputs)
         for segment in reversed(segments):
             self._run(segment)
 

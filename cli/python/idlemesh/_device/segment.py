@@ -12,6 +12,7 @@ import numpy as np
 from .._base.tree import Array
 from .._capture.placeholder import Layout
 from .._capture.recording import Input, Recording
+from .._ops.checks import is_checked_by_runner
 from .buffers import Buffer, Entry, Value
 
 _INPUT = -1  # This number stands for an input in a segment's form.
@@ -45,6 +46,14 @@ def needed_entries(entries: Sequence[Entry], wanted: Iterable[Buffer]) -> list[E
     return found
 
 
+def must_run(entry: Entry) -> bool:
+    """Reports whether a call can fail, so that the device must run it even if nothing uses its result."""
+    if not entry.signature.may_fail:
+        return False
+    results = [*entry.results, *(entry.operands[i] for i in entry.signature.written)]
+    return bool(results) and is_checked_by_runner(entry.signature.op, results[0].layout.dtype)
+
+
 def changed_buffers(entries: Sequence[Entry]) -> set[Buffer]:
     """Returns the buffers that some entries create or overwrite."""
     created = {value.buffer for entry in entries for value in entry.results}
@@ -61,6 +70,7 @@ class _Structure:
         """places has the position of each of these entries' buffers, which holds for any segment of this structure."""
         needed = set(map(id, needed_entries(entries, wanted)))
         self.is_needed = [id(entry) in needed for entry in entries]
+        self.unchecked = [i for i, entry in enumerate(entries) if not self.is_needed[i] and must_run(entry)]
         numbering = _Numbering()
         for position, entry in enumerate(compress(entries, self.is_needed)):
             numbering.add(position, entry)
@@ -165,6 +175,8 @@ class Segment:
         structure, buffers = (known or Structures()).of(entries, wanted)
         self._structure = structure
         self.entries = list(compress(entries, structure.is_needed))
+        self.unchecked = [entries[position] for position in structure.unchecked]
+        """The calls that the segment leaves out although they can fail."""
         self.inputs = [buffers[place] for place in structure.inputs]
         self.outputs = [buffers[place] for place in structure.outputs]
         self.scalars: list[float] = list(chain.from_iterable(map(_scalars_of, self.entries)))

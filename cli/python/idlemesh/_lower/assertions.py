@@ -10,7 +10,7 @@ import torch
 from torch.fx import Node
 
 from .._ops.aten import CHECK, Spec, aten
-from .functional import Builder
+from .functional import CALL, Builder
 
 # The comparison with eager PyTorch tests the conditions on its eager side.
 torch.library.impl("idlemesh::Check", "cpu", lambda failed, *_: failed.clone())
@@ -37,3 +37,23 @@ def add_checks(builder: Builder, assertions: Sequence[Assertion]) -> None:
     failed = builder.add(spec, aten.cat.default, flags)
     for index, (_, message, builder.call) in enumerate(assertions):
         builder.add(spec, CHECK, failed, index, message)
+
+
+def keep_alive(builder: Builder, nodes: Sequence[Node]) -> None:
+    """Makes the runner compute some unused nodes of a finished graph, so that it rejects their invalid operands.
+
+    Each gets an assertion that always holds, which is that its first element is not less than itself.
+    """
+    assertions = []
+    one = torch.Size([1])
+    with builder.graph.inserting_before(builder.graph.output_node()):
+        for node in nodes:
+            spec: Spec = node.meta["val"]
+            builder.call = node.meta[CALL]
+            flat = builder.add(Spec(torch.Size([spec.shape.numel()]), spec.dtype), aten.view.default, node, [-1])
+            first = builder.add(Spec(one, spec.dtype), aten.slice.Tensor, flat, 0, 0, 1, 1)
+            is_less = builder.add(Spec(one, torch.bool), aten.lt.Tensor, first, first)
+            holds = builder.add(Spec(one, torch.bool), aten.logical_not.default, is_less)
+            assertions.append(Assertion(holds, "an unused result is less than itself", builder.call))
+        add_checks(builder, assertions)
+    builder.call = None

@@ -29,7 +29,7 @@ from .._ops.aten import (
     tensors_in,
     written_arguments,
 )
-from .._ops.checks import ASSERTIONS, failure_of_assertion
+from .._ops.checks import ASSERTIONS, failure_of_assertion, is_checked_by_runner
 from .._ops.fake_results import FakeResults
 from .._ops.float64 import name_in_float64
 from . import decompositions
@@ -66,6 +66,7 @@ class Lowering(TorchDispatchMode):
         self.builder = Builder()
         self.constants: dict[str, torch.Tensor] = {}  # The keys are the targets of the constants' nodes.
         self.assertions: list[Assertion] = []
+        self.fallible: list[Node] = []  # These are the results of the calls whose operands the runner checks.
         self._refused_call = refused_call
         self._keeps_float64 = keeps_float64
         self._captured: dict[int, torch.Tensor] = {}  # This maps the ID of each constant to its fake tensor.
@@ -160,7 +161,11 @@ class Lowering(TorchDispatchMode):
         self._calls += not self._stack
         self._stack.append(func)
         try:
-            return self._lower(func, self._fake(args), {name: self._fake(x) for name, x in kwargs.items()})
+            results = self._lower(func, self._fake(args), {name: self._fake(x) for name, x in kwargs.items()})
+            first = next(iter(tensors_in(results)), None) if len(self._stack) == 1 else None
+            if first is not None and first.numel() and is_checked_by_runner(func, first.dtype):
+                self.fallible.append(self._nodes(first))
+            return results
         except (DataDependentOutputException, DynamicOutputShapeException):
             raise Unsupported(DATA_DEPENDENT) from None
         finally:

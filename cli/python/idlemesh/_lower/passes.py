@@ -6,13 +6,14 @@ from typing import Any
 
 import torch
 from torch._subclasses.fake_tensor import FakeTensorMode
+from torch.fx import Node
 from torch.fx._lazy_graph_module import _LazyGraphModule
 from torch.utils._python_dispatch import _get_current_dispatch_mode
 
 from .._base.errors import Unsupported
 from .._capture.recording import Call
 from .._ops.aten import live_nodes
-from .assertions import add_checks
+from .assertions import add_checks, keep_alive
 from .layers import rewrite_layers
 from .lowering import REFUSAL, Lowering
 from .narrowing import narrow
@@ -32,6 +33,15 @@ def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: i
     builder.graph.output(outputs)
     builder.call = None
     return lowering
+
+
+def _computable(graph: torch.fx.Graph, nodes: Sequence[Node]) -> list[Node]:
+    """Returns those of some nodes that depend on no call which the mesh cannot run."""
+    refused: set[Node] = set()
+    for node in graph.nodes:
+        if REFUSAL in node.meta or not refused.isdisjoint(node.all_input_nodes):
+            refused.add(node)
+    return [node for node in nodes if node not in refused]
 
 
 def begin_call(index: int | None) -> None:
@@ -59,6 +69,9 @@ def trace(
     if refused:
         _lower(function, tensors, min(refused), narrows)
         raise Unsupported("the mesh lacks an operator that the function does not call every time")
+    if calls is not None and not live.issuperset(lowering.fallible):
+        keep_alive(lowering.builder, _computable(graph, [node for node in lowering.fallible if node not in live]))
+        live = live_nodes(graph)
     live = rewrite(lowering.builder, lowering.constants, live)
     for node in reversed(graph.nodes):
         if node not in live and not node.users and node.op != "placeholder":

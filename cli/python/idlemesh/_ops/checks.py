@@ -24,6 +24,16 @@ INVALID_PROBABILITIES = "probability tensor contains either `inf`, `nan` or elem
 _MAX_FRAMES = 16  # The function that tests a condition is within this many frames of the operator.
 _SUM = 0  # This is the number of that mode of embedding_bag.
 _MATMULS = {"aten.mm", "aten.bmm", "aten.mv", "aten.addmm", "aten.addmv", "aten.addbmm", "aten.baddbmm"}
+_INDEXING = {
+    f"aten.{name}"
+    for names in (
+        "index index_select index_put _index_put_impl index_add index_copy index_fill index_reduce take put gather",
+        "scatter scatter_add scatter_reduce embedding _embedding_bag _embedding_bag_forward_only",
+        "nll_loss_forward nll_loss2d_forward multi_margin_loss max_unpool2d max_unpool3d",
+    )
+    for name in names.split()
+}
+_DIVISIONS = {"aten.div", "aten.floor_divide", "aten.remainder", "aten.fmod"}
 
 Arguments = Mapping[str, Any]
 
@@ -152,6 +162,12 @@ _ELEMENT_CHECKS: dict[str, Callable[[Arguments], None]] = {
 @functools.cache
 def has_element_check(op: Any) -> bool:
     return name_of(op).rstrip("_") in _ELEMENT_CHECKS
+
+
+def is_checked_by_runner(op: Any, result: torch.dtype) -> bool:
+    """Reports whether a call with a result of this type must run even if nothing uses that, because it can fail."""
+    name = name_of(op).rstrip("_")
+    return name in _INDEXING or name in _DIVISIONS and not result.is_floating_point
 
 
 def check_elements(op: Any, args: Sequence[Any], kwargs: Arguments) -> None:
