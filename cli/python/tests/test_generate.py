@@ -182,6 +182,12 @@ def test_a_model_that_takes_its_position_from_the_length_of_the_cache_is_refused
         next(idlemesh.generate(model, [prompts(model)], max_new_tokens=40))
 
 
+def test_a_model_in_float64_is_refused():
+    model = mistral().double()
+    with pytest.raises(idlemesh.Unsupported, match="the model has weights of float64"):
+        next(idlemesh.generate(model, [prompts(model)], max_new_tokens=3))
+
+
 def test_a_window_that_only_the_cache_applies_is_refused():
     model = llama(sliding_window=20)
     with pytest.raises(idlemesh.Unsupported, match="its mask lacks the sliding window"):

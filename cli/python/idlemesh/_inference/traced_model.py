@@ -203,6 +203,12 @@ def call_module(model: Callable[..., Any], batch: Any) -> tuple[dict[str, torch.
     return {f"result {i}": torch.as_tensor(tensor) for i, tensor in enumerate(tensors)}, structure
 
 
+def refuse_float64(name: str, module: torch.nn.Module) -> None:
+    """Raises Unsupported for weights of float64, which generation and pipelines would round to float32."""
+    if any(weight.dtype == torch.float64 for weight in module.parameters()):
+        raise Unsupported(f"{name} has weights of float64, but would compute in float32; call its method float()")
+
+
 def check_inference(recording: Recording, state: State) -> None:
     """Refuses a call on which later ones would depend, or whose path depends on a random number."""
     for name in recording.assigned:

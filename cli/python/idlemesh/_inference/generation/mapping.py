@@ -22,7 +22,7 @@ from ..._format.contract import DONE_OUTPUT
 from ..._format.precision import Precision
 from ..model import PreparedBatch
 from ..module_traces import ModuleTraces, Recorded
-from ..traced_model import check_inference, is_full
+from ..traced_model import check_inference, is_full, refuse_float64
 from ..weights import Weights
 from .comparison import Reference
 from .inputs import Inputs
@@ -52,6 +52,7 @@ class TracedGeneration:
         precision: Precision,
         trace_every_step: bool = False,
     ) -> None:
+        refuse_float64("the model", model)
         self._model, self._core = model, language_model(model)
         self._arguments, self._generator, self._compares = arguments, generator, compare
         self._state = State({"": model})

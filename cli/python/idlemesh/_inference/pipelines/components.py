@@ -19,7 +19,7 @@ from ..._capture.state import State
 from ..._compile.compare import Comparison
 from ..._compile.replay import NO_SLOTS, lower
 from ..module_traces import ModuleTraces, Recorded
-from ..traced_model import call_module, check_inference
+from ..traced_model import call_module, check_inference, refuse_float64
 from ..weights import Weights
 
 
@@ -49,6 +49,7 @@ class Component:
     def __init__(
         self, name: str, module: torch.nn.Module, weights: Weights, compare: bool, trace_every_step: bool
     ) -> None:
+        refuse_float64(name, module)
         self.module = module
         self.state = State({name: module})
         self._name, self._compares = name, compare
