@@ -6,29 +6,26 @@ Both sides alternate for five rounds, each in a new process, and the medians cou
 the least that an empty task takes. Both times include reading the inputs.
 """
 import concurrent.futures
-import json
 import os
 import pathlib
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
 
+import jobs
 import numpy as np
 import scientific
 import twins
 
+HERE = pathlib.Path(__file__).resolve().parent
 ROUNDS = 5
 # Rounding changes a few pixels of the fractal's edge, and the two sides of ising draw different random numbers.
 TOLERANCES = {"mandelbrot": 1e-2, "ising": 1e-2}
 
 
 def run_job(meshctl: pathlib.Path, name: str) -> float:
-    module = os.path.dirname(os.path.abspath(__file__))
-    command = [meshctl, "--home=home", "-o", "json", "submit", module, "--input=d=data", "--output-dir=out", "--", name]
-    result = json.loads(subprocess.run(command, check=True, capture_output=True, stdin=subprocess.DEVNULL).stdout)
-    return result["receipt"]["usage"]["wall_ms"] / 1000
+    return jobs.submit(meshctl, HERE, "data", name)["wall_ms"] / 1000
 
 
 def run_twin(name: str) -> tuple[float, np.ndarray]:
