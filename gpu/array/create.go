@@ -121,9 +121,4 @@ func (a *Array) elements() *lazy.Tensor {
 	return lazy.Concat(1, column(a.re), column(a.im))
 }
 
-// untypedFloats returns booleans as untyped zeros and ones.
-func (a *Array) untypedFloats() *Array {
-	return &Array{dtype: Float32, typing: untyped, re: a.re.Cast(kernel.F32)}
-}
-
 func ceilDiv(a, b int) int { return (a + b - 1) / b }

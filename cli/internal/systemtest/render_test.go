@@ -50,7 +50,7 @@ func renderOn(t *testing.T, module []byte, device string) []byte {
 	h := &renderHost{module: module, log: t.Output()}
 	result, err := pool.Execute(ctx, "tenant", sandbox.Spec{
 		Module: sandbox.Input{Blob: "render", Size: int64(len(module))}, Args: []string{"-samples", "12"},
-		Seed: make([]byte, 32), FLOPS: 20e12, Bandwidth: 500e9, Kernels: kernel.CustomVersion,
+		Seed: make([]byte, 32), FLOPS: 20e12, Bandwidth: 500e9, Kernels: kernel.RequestedVersion(module),
 	}, h)
 	if err != nil || result.End != sandbox.Exited || result.Exit != 0 {
 		t.Fatalf("on %s: %+v, %v", device, result, err)
