@@ -2,6 +2,7 @@
 
 import functools
 import gc
+import importlib
 import os
 import sys
 from contextlib import nullcontext
@@ -33,7 +34,7 @@ def campaign_of(item):
 
 def is_selected(item):
     since = item.get_closest_marker("since_pytorch")
-    if since and sys.modules["torch"].__version__ < since.args:
+    if since and importlib.import_module("torch").__version__ < since.args:
         return False
     return campaign_of(item) == item.config.getoption("campaign")
 

@@ -4,6 +4,7 @@ That saves their import for each script. This process would not do, since autogr
 """
 
 import functools
+import importlib
 import json
 import multiprocessing
 import os
@@ -27,6 +28,8 @@ _LIBRARIES = [
     "transformers.models.bert.modeling_bert",
     "transformers.models.llama.modeling_llama",
 ]
+# A process has one fork server, which a loader's worker may start before any script runs.
+multiprocessing.set_forkserver_preload(_LIBRARIES)
 
 
 class Outcome(NamedTuple):
@@ -62,6 +65,8 @@ def _run_script(arguments):
 def _run_with_second_device(arguments):
     import second_device  # The oldest PyTorch that the package supports cannot import it.
 
+    for name in _LIBRARIES:  # Only the frameworks that are imported by now get the device.
+        importlib.import_module(name)
     second_device.run("train.py", arguments)
 
 
@@ -76,9 +81,7 @@ def _run(directory, source, main):
     result = directory / "result.json"
     result.unlink(missing_ok=True)
     streams = [Path(f"{directory}.{name}") for name in ("stdout", "stderr")]
-    context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(_LIBRARIES)
-    child = context.Process(target=_exit_with, args=(dict(os.environ), directory, streams, main))
+    child = multiprocessing.get_context("forkserver").Process(target=_exit_with, args=(dict(os.environ), directory, streams, main))
     child.start()
     child.join()
     stdout, stderr = (path.read_text() for path in streams)

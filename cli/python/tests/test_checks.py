@@ -40,6 +40,7 @@ INVALID = {
 
 @pytest.mark.parametrize("name", INVALID)
 def test_script_fails_at_its_next_wait_and_can_go_on(link, name):
+    torch.distributions.Distribution.set_default_validate_args(True)  # An earlier torch.compile turns it off.
     kind, message, function = INVALID[name]
     with on_mesh(link) as session:
         x = logits_on_mesh()

@@ -1,6 +1,7 @@
 """An attached Trainer of transformers does on the mesh what it does locally."""
 
 import copy
+import gc
 
 import idlemesh
 import numpy as np
@@ -15,7 +16,9 @@ from trainers import train_both
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 
-def test_checkpoints_best_model_prediction_and_resuming(tmp_path):
+def test_checkpoints_best_model_prediction_and_resuming(tmp_path, request):
+    gc.disable()  # The model must move to the mesh again even if no collection runs.
+    request.addfinalizer(gc.enable)
     options = {"eval_strategy": "epoch", "save_strategy": "epoch", "gradient_accumulation_steps": 2}
     options |= {"load_best_model_at_end": True, "metric_for_best_model": "accuracy"}
     got, want, attachment = train_both(classifier, tmp_path, **options)

@@ -53,7 +53,8 @@ def note_existing() -> None:
         if not tensors:
             return
         frames = (frame for top in sys._current_frames().values() for frame in callers(top))
-        variables = [x for frame in frames for x in frame.f_locals.values()]
+        # This frame would be its own variable. That cycle would hold every storage, and so keep models on the host.
+        variables = [x for frame in frames if frame.f_globals is not globals() for x in frame.f_locals.values()]
         arrays = list(_arrays_among([*gc.get_referents(*objects), *variables]))
         starts, ends = np.array([byte_bounds(x) for x in arrays], np.uint64).reshape(-1, 2).T
         for tensor in tensors:
