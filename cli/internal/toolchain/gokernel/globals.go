@@ -77,12 +77,13 @@ func (t *translator) findChanges(v *types.Var, name globalName) (isExposed bool)
 }
 
 // checkExposures returns an error for each package-level variable that a kernel reads, and that might change through a
-// pointer. Such a pointer is accepted only in a function that was inlined into a kernel and cannot pass it on, because
-// the translation has checked that the function does not write through it.
+// pointer. Such a pointer is accepted in a function that was inlined into a kernel and cannot pass it on, because the
+// translation has checked that the function does not write through it. Any other pointer needs a proof of the same.
 func (p *program) checkExposures() (err error) {
 	reported := map[string]bool{}
 	for _, e := range p.exposed {
-		if !reported[e.name] && (!p.inlined[e.function] || canPassOn(e.pkg, e.function)) {
+		isChecked := p.inlined[e.function] && !canPassOn(e.pkg, e.function)
+		if !reported[e.name] && !isChecked && !p.onlyReads(e) {
 			reported[e.name] = true
 			err = errors.Join(err, fmt.Errorf("%s: the variable %s might change through the pointer or slice that %s "+
 				"takes, and a kernel cannot see the module's memory; pass it as an argument",

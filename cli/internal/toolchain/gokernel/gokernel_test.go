@@ -133,6 +133,12 @@ func hasSameReason(fault, panicked string) bool {
 	})
 }
 
+func TestModuleMayReadTheTablesOfItsKernels(t *testing.T) {
+	if _, err := translate(t, "./testdata/shared"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRefusalsNameTheLineAndTheCause(t *testing.T) {
 	for _, name := range []string{"refused", "exposed", "spaced"} {
 		_, err := translate(t, "./testdata/"+name)

@@ -69,7 +69,7 @@ func valueTypeOf(kind types.BasicKind) valueType {
 // accumulatorOf returns the number of the import that serves an accumulator's type, or -1 for any other type.
 func accumulatorOf(typ types.Type) int {
 	named, ok := types.Unalias(typ).(*types.Named)
-	if !ok || named.Obj().Pkg() == nil || !strings.HasSuffix(named.Obj().Pkg().Path(), "/gpu/array") {
+	if !ok || named.Obj().Pkg() == nil || !strings.HasSuffix(named.Obj().Pkg().Path(), arrayPackage) {
 		return -1
 	}
 	return slices.Index([]string{"Sums", "Minima", "Maxima"}, named.Obj().Name())

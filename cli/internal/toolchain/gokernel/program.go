@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 )
 
 // ListArguments returns the arguments of the go command whose output Translate takes. The build's flags follow them.
@@ -96,6 +97,9 @@ func (p *program) mentionsMarker(listed *listedPackage) bool {
 	return false
 }
 
+// arrayPackage ends the path of package array, which begins with that of the SDK's module.
+const arrayPackage = "/gpu/array"
+
 // preludePath stands for the package of the operators that are written in Go.
 const preludePath = "<prelude>"
 
@@ -113,7 +117,7 @@ func (p *program) load(path string) (*source, error) {
 	} else if listed == nil {
 		return nil, fmt.Errorf("the build has no package %s", path)
 	}
-	pkg := &source{isLibrary: listed.Standard}
+	pkg := &source{isLibrary: listed.Standard || strings.Contains(path, arrayPackage+"/")}
 	for _, name := range listed.GoFiles {
 		file, err := p.parse(listed, name)
 		if err != nil {

@@ -22,6 +22,7 @@ type change struct {
 	pos          token.Pos
 	isAssignment bool
 	function     *ast.FuncDecl // nil at package level
+	path         []ast.Node    // from the file to the variable's name
 }
 
 func isGlobal(v *types.Var) bool { return v.Pkg() != nil && v.Parent() == v.Pkg().Scope() }
@@ -46,15 +47,16 @@ func (u usage) record(info *types.Info, name *ast.Ident, ancestors []ast.Node) {
 	if !ok || v.IsField() {
 		return
 	}
-	part, ancestors, isIndirect := widestPart(info, name, ancestors)
-	parent := ancestors[len(ancestors)-1]
+	part, outer, isIndirect := widestPart(info, name, ancestors)
+	parent := outer[len(outer)-1]
 	assigns, addresses := isAssigned(part, parent), isAddressed(info, part, parent)
 	switch {
 	case isGlobal(v):
 		if assigns || addresses || leaksPointer(info, part, parent) {
 			function, _ := ancestors[1].(*ast.FuncDecl)
 			key := globalName{v.Pkg().Path(), v.Name()}
-			u.changes[key] = append(u.changes[key], change{name.Pos(), assigns, function})
+			path := append(slices.Clip(ancestors), name)
+			u.changes[key] = append(u.changes[key], change{name.Pos(), assigns, function, path})
 		}
 	case isIndirect:
 	case addresses, assigns && isCaptured(v, ancestors):
