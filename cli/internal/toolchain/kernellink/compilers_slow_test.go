@@ -99,6 +99,17 @@ func TestKernelsRunAndNameTheirFaults(t *testing.T) {
 	}
 }
 
+// Slow: It runs the compiler of C.
+func TestKernelsCanCallTheWholeMathLibrary(t *testing.T) {
+	module, err := load(t, "testdata/math")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := runner(t, module)(""); got != "done\n" {
+		t.Error(got)
+	}
+}
+
 const cStart = "#include <stdio.h>\n#include \"idlemesh.h\"\nint main(void) { return 0; }\n"
 
 func writeSource(t *testing.T, name, source string) (dir string) {

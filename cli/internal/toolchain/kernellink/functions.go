@@ -18,6 +18,7 @@ const (
 	opLocalGet     = 0x20
 	opLocalTee     = 0x22
 	opGlobalGet    = 0x23
+	opGlobalSet    = 0x24
 	opFirstLoad    = 0x28
 	opLastLoad     = 0x35
 	opLastStore    = 0x3e
@@ -99,7 +100,13 @@ func collect(listing *wasmbin.Listing, root uint32) *kernel {
 			}
 		}
 	}
-	slices.SortFunc(k.functions, func(a, b *function) int { return int(a.index) - int(b.index) })
+	for _, f := range k.functions {
+		f.keepSignLocal()
+		if inner := f.unrollRecursion(); inner != nil {
+			k.functions = append(k.functions, inner)
+		}
+	}
+	slices.SortStableFunc(k.functions, func(a, b *function) int { return int(a.index) - int(b.index) })
 	return k
 }
 
