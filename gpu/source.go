@@ -7,6 +7,7 @@ package gpu
 import "embed"
 
 //go:embed array/*.go array/linalg/*.go array/internal/*/*.go internal/runner/*/*.go textfile/*.go
+//go:embed array/grid/*.go array/math32/*.go array/math64/*.go array/rng/*.go
 //go:embed internal/selftest/*.go internal/selftest/*.txt
 //go:embed device/cpu/internal/*/*.go device/cpu/internal/*/*.s
 //go:embed device/cpu/*.go device/cpu/*.s device/internal/custom/*/*.go device/internal/custom/native/*.s

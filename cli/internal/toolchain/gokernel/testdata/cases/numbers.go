@@ -12,7 +12,7 @@ var All = []any{
 	Integers, Divisions, Shifts, Conversions, Floats, Complexes, Bits, ExactMath, Narrowed,
 	Loops, Switches, Assignments, Structs, Arrays, Slices, Pointers, Closures, Generics, Strings, Tables, Library,
 	BadIndex, BadSlice, BadPointer, BadShift, Unrolled, LargeValues, Constructors,
-	GenericMethods, PromotedFields, InferredFunctions,
+	GenericMethods, PromotedFields, InferredFunctions, Math32, Math64, Deviates, Grids,
 }
 
 // Approximate lists those whose native functions are in assembly on some platforms. They return float64.
