@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"idlemesh/gpu/internal/runner/lazy"
-	"idlemesh/gpu/kernel"
 )
 
 // The results of Full, Zeros, Ones, Eye, Arange and Linspace are untyped, like Go's constants: they take the width of
