@@ -2,8 +2,8 @@
 //
 // It uses only operations that IEEE 754 rounds in one way, and it rounds every product explicitly, which keeps Go from
 // fusing that with a sum. A result that is not a NaN therefore has the same bits on every processor and in a kernel.
-// Apart from the reduction of large angles, each if statement only chooses between values, so the items of a kernel stay
-// in step. The functions are pure.
+// Apart from the reduction of large angles, each if statement only chooses between values, so the items of a kernel
+// stay in step. The functions are pure.
 package elementary
 
 import "math"
