@@ -6,11 +6,14 @@
 #ifndef IDLEMESH_H
 #define IDLEMESH_H
 
+#include <errno.h>
+#include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 
 #include "idlemesh_abi.h"
 #include "idlemesh_tables.h"
@@ -138,11 +141,33 @@ static inline const char *mesh__last_error(char *text, size_t size) {
   return text;
 }
 
-// mesh_error copies the last device error message into text, which has size bytes, and returns text. It appends notes
+// mesh__own_error holds the SDK's own last failure, which counts until the device's message changes. All files of a
+// module share it, because it is weak.
+typedef struct {
+  char text[512], of_device[1024];
+} mesh__failure;
+__attribute__((weak)) mesh__failure mesh__own_error;
+
+// mesh__fail records a message for mesh_error, and returns 1.
+__attribute__((format(printf, 1, 2))) static inline int mesh__fail(const char *format, ...) {
+  va_list arguments;
+  va_start(arguments, format);
+  vsnprintf(mesh__own_error.text, sizeof mesh__own_error.text, format, arguments);
+  va_end(arguments);
+  mesh__last_error(mesh__own_error.of_device, sizeof mesh__own_error.of_device);
+  return 1;
+}
+
+// mesh_error copies the last error message into text, which has size bytes, and returns text. It appends notes
 // that name kernels, element types and the builders' fields, and say what to do.
 static inline const char *mesh_error(char *text, size_t size) {
   char message[1024];
-  mesh__explain(text, size, mesh__last_error(message, sizeof message));
+  mesh__last_error(message, sizeof message);
+  if (*mesh__own_error.text && !strcmp(message, mesh__own_error.of_device)) {
+    snprintf(text, size, "%s", mesh__own_error.text);
+  } else {
+    mesh__explain(text, size, message);
+  }
   return text;
 }
 
@@ -152,7 +177,7 @@ static inline const char *mesh_info(char *text, size_t size) {
   return text;
 }
 
-// mesh_must prints the last device error and exits with status 1 if ok is false.
+// mesh_must prints the last error and exits with status 1 if ok is false.
 static inline void mesh_must(int ok, const char *what) {
   char why[512];
   if (ok) return;
@@ -182,6 +207,8 @@ static inline uint32_t mesh_bits(float v) {
 #include "idlemesh_builders.h"
 #include "idlemesh_submit.h"
 #include "idlemesh_map.h"
+#include "idlemesh_math.h"
+#include "idlemesh_npy.h"
 
 // The positional constructors below set only the required fields of some kernels. Prefer the builders of
 // idlemesh_builders.h, which cover every kernel and field.

@@ -10,9 +10,12 @@ mod encode;
 mod explain;
 mod expr;
 pub mod kernel;
+pub mod math32;
 #[rustfmt::skip]
 mod notes;
+mod npy;
 pub mod op;
+mod rng;
 mod split;
 
 pub use abi::{BY_ROW, CAUSAL, COMMAND_SIZE, FLAG_GELU, FLAG_RELU, FLAG_SILU, HALVES, MAX_COMMANDS, TRANS_A, TRANS_B};
@@ -21,6 +24,8 @@ pub use array::{Array, Plain};
 pub use call::{serve_call, Call};
 pub use command::{Command, Operand};
 pub use encode::{require_version6, require_version7};
+pub use npy::Npy;
+pub use rng::Rng;
 pub use split::submit_all;
 
 /// The numbers of kernels, flags and element types. [`op`] has the typed builders.
