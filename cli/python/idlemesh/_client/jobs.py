@@ -4,6 +4,7 @@ import math
 import os
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
@@ -12,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from numpy.typing import NDArray
 from tqdm import tqdm
 
 from .._base.errors import Error, JobFailed, StillRunning, warn
@@ -19,6 +21,7 @@ from .._base.options import SubmitOptions
 from .._base.progress import progress_bar
 from .._format.contract import CODE_LEFTOVER_FILES
 from . import caller, meshctl, messages
+from .arrays import Inputs, input_paths, read_outputs
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -274,6 +277,20 @@ class Job:
         """
         return self._download(directory, latest=latest, keep=False)
 
+    def arrays(self) -> dict[str, NDArray[Any]]:
+        """Waits until the job has ended, and returns the .npy files among its outputs as NumPy arrays.
+
+        The key of /out/y.npy is "y", or "task-0/y" and so on if the job has several tasks. Unlike download, this method
+        does not erase a job with no_retention, which may have other outputs.
+
+        Raises:
+            JobFailed: The job was cancelled, or a task has failed.
+            Error: An output whose name ends with .npy holds no plain array.
+        """
+        self._has_ended_within(math.inf)
+        with tempfile.TemporaryDirectory(prefix="idlemesh-") as directory:
+            return read_outputs(self._download(directory, latest=False, keep=True))
+
     def _download(self, directory: PathLike, *, latest: bool, keep: bool, include: Sequence[str] = ()) -> Path:
         """Saves the outputs, or only stdout and those whose names start with one of the prefixes in include.
 
@@ -351,33 +368,40 @@ def submit_command(
     return ["submit", *meshctl.flags({**options, "input": paths, "arg": list(args)}), os.fspath(module)]
 
 
+def _query_submit(module: PathLike, args: Sequence[str], inputs: Inputs | None, options: Mapping[str, Any]) -> Any:
+    with input_paths(inputs or {}) as paths:
+        return meshctl.query(*submit_command(module, args, paths, options))
+
+
 def submit(
     module: PathLike,
     args: Sequence[str] = (),
     *,
-    inputs: Mapping[str, PathLike] | None = None,
+    inputs: Inputs | None = None,
     **options: "Unpack[SubmitOptions]",
 ) -> Job:
     """Submits a job, and returns without waiting for it.
 
     Args:
-        module: A Wasm file, an ONNX file or the name of a bundled module.
+        module: A Wasm file, a directory to build, an ONNX file or the name of a bundled module.
         args: The module's arguments.
-        inputs: The files and directories that the module sees, by their names under /in.
+        inputs: The files and directories that the module sees, by their names under /in. In place of a path, an
+            array named "x" becomes the file /in/x.npy.
         **options: The flags of `meshctl submit`, such as shards=8, max_total=5 or verify=True.
 
     Raises:
-        InvalidInput: An option or a file is wrong.
+        InvalidInput: An option, a file or an array is wrong.
         NoProvider: No provider could run the job.
         InsufficientFunds: The balance does not cover max_total, or the inputs exceed the storage quota.
 
     Example:
         >>> idlemesh.submit("hello").wait()
+        >>> heat = idlemesh.submit("./hotspot", inputs={"power": numpy.ones((512, 512), "f4")}).arrays()["heat"]
     """
     guard = before_submit.get()
     if guard is not None:
         guard(options)
-    admitted = meshctl.query(*submit_command(module, args, inputs, {**options, "detach": True}))
+    admitted = _query_submit(module, args, inputs, {**options, "detach": True})
     if "checks_warning" in admitted:
         warn(admitted["checks_warning"])
     return Job(admitted["job"])
@@ -387,15 +411,15 @@ def quote(
     module: PathLike,
     args: Sequence[str] = (),
     *,
-    inputs: Mapping[str, PathLike] | None = None,
+    inputs: Inputs | None = None,
     **options: "Unpack[SubmitOptions]",
 ) -> Quote:
     """Returns what submit would cost with the same arguments, without uploading anything.
 
     Raises:
-        InvalidInput: An option or a file is wrong.
+        InvalidInput: An option, a file or an array is wrong.
     """
-    reply = meshctl.query(*submit_command(module, args, inputs, {**options, "dry_run": True}))
+    reply = _query_submit(module, args, inputs, {**options, "dry_run": True})
     work, duration, refusal, budget = map(reply.get, ("work", "duration_s", "refusal", "max_total_ucr"))
     hourly_rent = reply["rent"]["high_ucr_per_hour"] if "rent" in reply else 0
     return Quote(
