@@ -118,7 +118,7 @@ func abiDocument(t *testing.T) []byte {
 	}
 	commandDocument(&b)
 	fmt.Fprintf(&b, "\n## Arithmetic\n\n%s\n## Kernels\n", tableComment(t, "table.go", "Specs"))
-	kernelsDocument(&b, append(slices.Clone(kernel.Specs), kernel.CustomSpec))
+	kernelsDocument(&b, slices.Concat(kernel.Specs, []kernel.Spec{kernel.CustomSpec}, kernel.LaunchSpecs[:]))
 	fmt.Fprintf(&b, "\n## Array kernels\n\n%s", tableComment(t, "array_table.go", "ArraySpecs"))
 	kernelsDocument(&b, kernel.ArraySpecs[:])
 	return b.Bytes()

@@ -258,7 +258,7 @@ func TestGoldenFuelOfHostFunctions(t *testing.T) {
 		"next_request": 1000, "respond": 1000, "alloc": 2000, "free": 2000, "write": 300, "read": 300, "submit": 500,
 		"wait": 500, "last_error": 200, "info": 2000, "buffer_from_input": 2000, "device_count": 200, "set_device": 200,
 		"read_request": 300, "write_reply": 300, "write_from_request": 300, "read_to_reply": 300,
-		"map": 5000, "add": 200, "min": 200, "max": 200,
+		"map": 5000, "launch": 5000, "add": 200, "min": 200, "max": 200,
 	}
 	for _, f := range sandbox.HostFuncs {
 		if want, ok := pinned[f.Name]; ok {

@@ -37,9 +37,15 @@ func mapping(address int64, change func(*kernel.MapRequest)) []byte {
 }
 
 func TestMapIsProfiledAndReplayed(t *testing.T) {
+	for _, version := range []kernel.Version{kernel.CustomVersion, kernel.LatestVersion} {
+		profileAndReplayMap(t, version)
+	}
+}
+
+func profileAndReplayMap(t *testing.T, version kernel.Version) {
 	p, wasm := openPool(t, sandbox.Config{}), mapping(0, func(*kernel.MapRequest) {})
 	h, s := newHost(wasm), spec(wasm)
-	s.Kernels, s.Record, s.Profile = kernel.RequestedVersion(wasm), true, true
+	s.Kernels, s.Record, s.Profile = version, true, true
 	res, err := p.Execute(t.Context(), "tenant", s, h)
 	printed := h.out("stdout")
 	if err != nil || strings.TrimRight(printed, "\x00") != "\x00\x00\x00\x00\x03\x00\x00\x00\x06" {
@@ -65,11 +71,11 @@ func TestMapRefusesHostileRequests(t *testing.T) {
 		"at most 64 arguments":            mapping(0, func(q *kernel.MapRequest) { q.ArgumentCount = 1 << 31 }),
 		"24 bytes at 65530 lie outside":   mapping(0, func(q *kernel.MapRequest) { q.Arguments, q.ArgumentCount = 65530, 1 }),
 		"Dst needs 16 bytes":              mapping(0, func(q *kernel.MapRequest) { q.Items = 4 }),
-		"Dst overlaps":                    mapping(0, func(q *kernel.MapRequest) { q.Rows = 2 }),
+		"has no buffer 2":                 mapping(0, func(q *kernel.MapRequest) { q.Rows = 2 }),
 		"item 5: it needs more fuel than": mapping(0, func(q *kernel.MapRequest) { q.First, q.Fuel = 5, 7 }),
 	} {
 		h, s := newHost(wasm), spec(wasm)
-		s.Kernels = kernel.CustomVersion
+		s.Kernels = kernel.LatestVersion
 		res, err := p.Execute(t.Context(), "tenant", s, h)
 		if printed := h.out("stdout"); err != nil || res.End != sandbox.Exited || !strings.Contains(printed, want) {
 			t.Errorf("printed %q, want %q: %+v, %v", printed, want, res, err)

@@ -15,11 +15,22 @@ import (
 type profileRow struct {
 	op        kernel.Op
 	isFloat64 bool
+	tag       uint32 // of an own kernel
 }
 
-func rowOf(c *kernel.Command) profileRow { return profileRow{c.Op, c.IsFloat64()} }
+// rowOf returns the row of the first command of a list.
+func rowOf(cmds []kernel.Command) profileRow {
+	c := &cmds[kernel.CallLen(cmds)-1]
+	if c.Op == kernel.Launch || c.Op == kernel.Charge {
+		return profileRow{op: kernel.Custom, tag: c.K}
+	}
+	return profileRow{op: c.Op, isFloat64: c.IsFloat64()}
+}
 
 func (r profileRow) name() string {
+	if r.tag != 0 {
+		return profile.TaggedName(r.tag)
+	}
 	if r.isFloat64 {
 		return kernel.Find(r.op).Name + " f64"
 	}
@@ -63,9 +74,9 @@ func (s *Session) Profile() (kernels []profile.Kernel) {
 // profileChunkLocked shortens the chunk cmds[from:to] to its leading commands of one row, and counts them. It
 // returns their end, their cost, and the counter of their device time.
 func (s *Session) profileChunkLocked(cmds []kernel.Command, from, to int) (int, kernel.Cost, *atomic.Uint64) {
-	row := rowOf(&cmds[from])
+	row := rowOf(cmds[from:])
 	end := from + 1
-	for end < to && rowOf(&cmds[end]) == row {
+	for end < to && rowOf(cmds[end:]) == row {
 		end++
 	}
 	t := s.totals[row]
@@ -74,7 +85,11 @@ func (s *Session) profileChunkLocked(cmds []kernel.Command, from, to int) (int, 
 		s.totals[row] = t
 	}
 	cost, picos, _ := s.check.List(cmds[from:end], s.ref) // The list has been validated.
-	t.calls += uint64(end - from)
+	for i := from; i < end; i++ {
+		if cmds[i].Op != kernel.Arguments && cmds[i].Op != kernel.Charge {
+			t.calls++
+		}
+	}
 	t.picos += picos
 	t.cost = t.cost.Add(cost)
 	return end, cost, &t.busy

@@ -356,7 +356,7 @@ func fitsChunk(c kernel.Cost) bool {
 func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) (end int, sum kernel.Cost) {
 	for end = from; end < len(cmds); end++ {
 		c, _ := kernel.Check(&cmds[end], s.check.Size) // The list has been validated.
-		if end > from && !fitsChunk(sum.Add(c)) {
+		if end > from && cmds[end-1].Op != kernel.Arguments && !fitsChunk(sum.Add(c)) {
 			break
 		}
 		sum = sum.Add(c)

@@ -14,10 +14,13 @@ type footprint struct {
 // An extent describes the size, type and access mode that an operand must have. A size of zero means that the operand
 // is unused.
 type extent struct {
-	words  uint64
-	typ    DType
-	writes bool
+	words   uint64
+	typ     DType
+	writes  bool
+	lacking uint8 // bytes of the last word
 }
+
+func (n *extent) bytes() uint64 { return mul(4, n.words) - uint64(n.lacking) }
 
 func reads(words uint64) extent  { return extent{words: words} }
 func writes(words uint64) extent { return extent{words: words, writes: true} }
@@ -93,6 +96,9 @@ func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64,
 	var each, rate uint64
 	for i := range cmds {
 		cost, err := f.check(&cmds[i], k.Size)
+		if err == nil && endsCall(cmds, i) {
+			err = k.checkCall(cmds[:i+1])
+		}
 		if err != nil {
 			return Cost{}, 0, fmt.Errorf("command %d: %w", i, err)
 		}
@@ -152,7 +158,7 @@ func (f *footprint) checkBounds(s *Spec, c *Command, size func(Buffer) uint64) e
 		if o.Offset%4 != 0 {
 			return invalidf(s, "%s starts at byte %d, which is not a multiple of 4", name, o.Offset)
 		}
-		have, want := size(o.Buffer), mul(4, n.words)
+		have, want := size(o.Buffer), n.bytes()
 		if o.Buffer == 0 || o.Offset > have || have-o.Offset < want {
 			return invalidf(s, "%s needs %d bytes at %d, buffer %d has %d", name, want, o.Offset, o.Buffer, have)
 		}
@@ -210,7 +216,7 @@ func (c *Command) Layout() (sizes [4]uint64, types [4]DType) {
 		spec.shape(c, &f)
 	}
 	for i, e := range f.ops {
-		sizes[i], types[i] = mul(4, e.words), e.typ
+		sizes[i], types[i] = e.bytes(), e.typ
 	}
 	return sizes, types
 }

@@ -48,19 +48,13 @@ func ItemFLOP(fuel, rowWords uint32) uint64 { return u(fuel) + u(rowWords) + ite
 // custom is the shape function of Custom, which runs an own kernel. Its cost follows from the limit of fuel for each
 // item, because the kernel's code is not known here.
 func custom(c *Command, f *footprint) string {
-	fuel, arguments := c.Params[CustomFuel], u(c.Params[CustomArguments])
-	switch {
-	case fuel == 0 || fuel > MaxItemFuel:
-		return "the limit of fuel must be from 1 to 2^28"
-	case u(c.Params[CustomFirstItem])+u(c.M) > 1<<32:
-		return "the number of an item must be below 2^32"
-	case c.N > MaxRowSize/4 || c.K > MaxInputsSize/4:
-		return "a row may have at most 4 MiB, and the inputs 3 GiB"
-	case c.L > MaxCustomCode || arguments > MaxArguments:
-		return "a kernel may have at most 1 MiB and 64 arguments"
-	case c.Cells() > MaxCells || c.C.Offset%8 != 0:
+	if err := checkItems(c); err != "" {
+		return err
+	}
+	if c.Cells() > MaxCells || c.C.Offset%8 != 0 {
 		return "there may be at most 2^20 cells, and C must start at a multiple of 8 bytes"
 	}
+	fuel, arguments := c.Params[CustomFuel], u(c.Params[CustomArguments])
 	rows, code, cells := u(c.M)*u(c.N), 2*arguments+(u(c.L)+3)/4, ReportSize/4+2*c.Cells()
 	f.ops = [4]extent{writes(rows).as(I32), reads(u(c.K)).as(I32), reads(code).as(I32), writes(cells).as(I32)}
 	f.flop = u(c.M) * ItemFLOP(fuel, c.N)
@@ -68,12 +62,29 @@ func custom(c *Command, f *footprint) string {
 	return ""
 }
 
-// A Map asks for an own kernel to run once for each of some items. The host turns it into Custom commands.
+// checkItems checks the sizes that Custom and Launch share.
+func checkItems(c *Command) string {
+	switch fuel := c.Params[CustomFuel]; {
+	case fuel == 0 || fuel > MaxItemFuel:
+		return "the limit of fuel must be from 1 to 2^28"
+	case u(c.Params[CustomFirstItem])+u(c.M) > 1<<32:
+		return "the number of an item must be below 2^32"
+	case c.N > MaxRowSize/4 || c.K > MaxInputsSize/4:
+		return "a row may have at most 4 MiB, and the inputs 3 GiB"
+	case c.L > MaxCustomCode || c.Params[CustomArguments] > MaxArguments:
+		return "a kernel may have at most 1 MiB and 64 arguments"
+	}
+	return ""
+}
+
+// A Map asks for an own kernel to run once for each of some items. The host turns it into commands.
 type Map struct {
 	First, Items uint32
 	// Rows is where the row of the first item starts. Its type does not matter, and it is unused if RowSize is zero.
 	Rows    Operand
 	RowSize uint32 // in bytes; a multiple of 4
+	// KeepsRows says that the rows start with their contents, and not as zeros.
+	KeepsRows bool
 	// Cells holds the accumulators as int64: the sums, then the minima, then the maxima. The items update them.
 	Cells                Operand
 	Sums, Minima, Maxima uint32
@@ -81,6 +92,9 @@ type Map struct {
 	// Fuel is the limit for each item. Zero lets the host find one, starting from Estimate, where it also stores it.
 	Fuel, Estimate uint32
 }
+
+// CellCount returns the number of cells in all three lists.
+func (m *Map) CellCount() uint64 { return u(m.Sums) + u(m.Minima) + u(m.Maxima) }
 
 // An Argument is a number or an input of a Map. It has the layout of the guest's ABI.
 type Argument struct {
@@ -100,6 +114,9 @@ const (
 	F32Argument   ArgumentType = 0x7d
 	F64Argument   ArgumentType = 0x7c
 	InputArgument ArgumentType = 1
+	// FixedArgument is added to the type of an integer that seldom changes. If it is 0 or 1, the device compiles the
+	// kernel for that value.
+	FixedArgument ArgumentType = 0x100
 )
 
 // String describes the type for an error message.

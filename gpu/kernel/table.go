@@ -401,6 +401,9 @@ func Find(op Op) *Spec {
 	if op == Custom {
 		return &CustomSpec
 	}
+	if op.IsOwn() {
+		return &LaunchSpecs[op-Arguments]
+	}
 	if op.IsArray() {
 		return &ArraySpecs[op-ArrayMap]
 	}

@@ -9,11 +9,11 @@ type Version uint8
 // The zero Version stands for BaseVersion.
 const (
 	BaseVersion Version = 5 // the oldest version, which stored jobs, snapshots and bills still name
-	// CustomVersion is version 7 with Custom. Providers may decline that kernel, so only modules that need it ask for it.
+	// CustomVersion is version 7 with Custom, which stored jobs have.
 	CustomVersion Version = 8
 	// ArrayVersion is version 7 with the array kernels, which need a device that has float64.
 	ArrayVersion Version = 9
-	// WithCustom is added to a later version than CustomVersion if the run has Custom too.
+	// WithCustom is added to a later version than CustomVersion if the run has own kernels, which providers may decline.
 	WithCustom    Version = 1 << 7
 	LatestVersion         = ArrayVersion | WithCustom
 )
@@ -25,8 +25,11 @@ const NeedsArrayKernels = "needs the array kernels of table version 9"
 // Number returns the version without WithCustom.
 func (v Version) Number() Version { return v &^ WithCustom }
 
-// mapImport is the module and the name of the host function that runs an own kernel, as an import encodes them.
-const mapImport = "\x0bmesh_gpu_v1\x03map\x00"
+// These are the modules and the names of the host functions that run own kernels, as an import encodes them.
+const (
+	mapImport    = "\x0bmesh_gpu_v1\x03map\x00"
+	launchImport = "\x0bmesh_gpu_v1\x06launch\x00"
+)
 
 // VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion.
 const VersionVariable = "MESH_KERNELS"
@@ -41,10 +44,13 @@ func RequireVersion6() {}
 // RequireVersion7 does nothing, because every new job has that version.
 func RequireVersion7() {}
 
-// RequestedVersion returns the version that a new job of a module gets. It has Custom if the module imports the host
-// function map, and the array kernels if the module contains NeedsArrayKernels.
+// RequestedVersion returns the version that a new job of a module gets. That is LatestVersion if the module imports map
+// or launch, and has the array kernels if the module contains NeedsArrayKernels.
 func RequestedVersion(module []byte) Version {
-	return VersionWith(bytes.Contains(module, []byte(mapImport)), bytes.Contains(module, []byte(NeedsArrayKernels)))
+	if bytes.Contains(module, []byte(mapImport)) || bytes.Contains(module, []byte(launchImport)) {
+		return LatestVersion
+	}
+	return VersionWith(false, bytes.Contains(module, []byte(NeedsArrayKernels)))
 }
 
 // VersionWith returns the version that has all kernels of Specs, and the given ones that a device may lack.
@@ -60,13 +66,16 @@ func VersionWith(custom, arrays bool) Version {
 	return CustomVersion - 1
 }
 
-// Has reports whether op is a kernel of version v.
+// HasLaunch reports whether the host runs own kernels through Launch, and not through Custom.
+func (v Version) HasLaunch() bool { return v&WithCustom != 0 }
+
+// Has reports whether op is a kernel of version v that a module may submit.
 func (v Version) Has(op Op) bool {
 	if op == Custom {
 		return v == CustomVersion || v&WithCustom != 0
 	}
 	s := Find(op)
-	return s != nil && Version(s.Since[0]-'0') <= max(v.Number(), BaseVersion)
+	return s != nil && !op.IsOwn() && Version(s.Since[0]-'0') <= max(v.Number(), BaseVersion)
 }
 
 // HasType reports whether the kernels of version v know the element type t, if any version does.
@@ -78,6 +87,8 @@ func (v Version) IsExact(op Op) bool {
 	switch op {
 	case Conv2DBackData, Conv2DBackFilter, RMSNormBack, LayerNormBack, SoftmaxBack, UnaryBack, SwiGLUBack, AttentionBack:
 		return v >= 6
+	case Arguments, Launch, Charge:
+		return v.HasLaunch()
 	}
 	return v.Has(op) && Find(op).Exact
 }

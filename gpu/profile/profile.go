@@ -4,6 +4,7 @@
 package profile
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -48,6 +49,9 @@ func OwnName(name string) string {
 	const suffix = "()"
 	return strings.ToValidUTF8(name[:min(len(name), maxName-len(suffix))], "") + suffix
 }
+
+// TaggedName returns the name under which a device counts the own kernel with a tag.
+func TaggedName(tag uint32) string { return fmt.Sprint("custom ", tag) }
 
 // Minus returns k without the commands that part counts.
 func (k Kernel) Minus(part Kernel) Kernel {

@@ -61,7 +61,8 @@ func (c *Client) requireArrayKernels(ctx context.Context) error {
 	for _, member := range c.greetKeepersAndGateways(ctx) {
 		if member.Supports < record.LevelArrays {
 			return &wire.Error{
-				Code: wire.Invalid, Text: "a module with arrays needs feature level 10, or gateways and keepers that all have it",
+				Code: wire.Invalid,
+				Text: "a module with arrays or own kernels needs feature level 10, or gateways and keepers that all have it",
 				Next: "have the operator upgrade them and run meshctl mesh upgrade",
 			}
 		}

@@ -20,7 +20,7 @@ type call struct {
 	pool         *workerPool
 	scratch      *sync.Pool
 	group        *commandGroup // group that this call belongs to
-	own          *ownKernels
+	ownCall      *ownCall
 	arrays       *ndarray.Runner
 
 	prepacked bool // b holds panels; see layout
@@ -72,8 +72,6 @@ func (o *call) run() error {
 		o.gemmGrouped()
 	case kernel.GemmExperts:
 		o.gemmExperts()
-	case kernel.Custom:
-		o.custom()
 	case kernel.Rotary:
 		o.forRows(m*n*int(o.c.K), 3*int(o.c.L), (*call).rotary)
 	case kernel.SDPA:

@@ -13,7 +13,6 @@ import (
 
 	"idlemesh/gpu/device/internal/custom/emit"
 	"idlemesh/gpu/device/internal/custom/trial"
-	"idlemesh/gpu/device/internal/custom/wasm"
 	"idlemesh/gpu/device/internal/ptx"
 	"idlemesh/gpu/device/internal/simt"
 )
@@ -59,7 +58,7 @@ func TestAssembleOwnKernels(t *testing.T) {
 	}
 	cases := trial.EveryInstruction()
 	for seed := range uint64(8) {
-		cases = append(cases, trial.GenerateWild(seed))
+		cases = append(cases, trial.GenerateLaunch(seed, true))
 	}
 	for _, capability := range capabilities {
 		arch := fmt.Sprint("sm_", capability)
@@ -67,7 +66,7 @@ func TestAssembleOwnKernels(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			for i, c := range cases {
-				program, err := wasm.Compile(c.Code)
+				program, err := c.Program()
 				if err != nil {
 					t.Fatal(err)
 				}

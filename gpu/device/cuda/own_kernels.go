@@ -9,12 +9,9 @@ import (
 	"idlemesh/gpu/device/internal/custom/emit"
 	"idlemesh/gpu/device/internal/custom/ir"
 	"idlemesh/gpu/device/internal/custom/offload"
+	"idlemesh/gpu/device/internal/custom/operand"
 	"idlemesh/gpu/kernel"
 )
-
-// ownGroupSize is the number of items in a thread block. A block of this size fits even if each thread takes the most
-// registers.
-const ownGroupSize = 128
 
 // An ownKernel is a module's kernel. It loads itself again after the backend has dropped an idle context.
 type ownKernel struct {
@@ -62,8 +59,8 @@ func (k *ownKernel) loadLocked() (err error) {
 }
 
 // Launch implements offload.Compiled.
-func (k *ownKernel) Launch(c *kernel.Command, uniforms []uint64) (time.Duration, error) {
-	wait, err := k.enqueue(c, uniforms)
+func (k *ownKernel) Launch(c *operand.Call, _ []kernel.Command) (time.Duration, error) {
+	wait, err := k.enqueue(c)
 	if err != nil {
 		return 0, err
 	}
@@ -71,7 +68,7 @@ func (k *ownKernel) Launch(c *kernel.Command, uniforms []uint64) (time.Duration,
 }
 
 // enqueue launches the kernel for a command, and returns a function that waits for it.
-func (k *ownKernel) enqueue(c *kernel.Command, uniforms []uint64) (offload.Wait, error) {
+func (k *ownKernel) enqueue(c *operand.Call) (offload.Wait, error) {
 	b := k.backend
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -83,14 +80,14 @@ func (k *ownKernel) enqueue(c *kernel.Command, uniforms []uint64) (offload.Wait,
 			return nil, err
 		}
 	}
-	operands, constants, parameters := b.addressesLocked(c), k.constants.addr, emit.ParametersOf(c, uniforms)
-	parameters.Offsets = [4]uint64{}
-	arguments := []unsafe.Pointer{
-		unsafe.Pointer(&operands[0]), unsafe.Pointer(&operands[1]), unsafe.Pointer(&operands[2]),
-		unsafe.Pointer(&operands[3]), unsafe.Pointer(&constants), unsafe.Pointer(&parameters),
+	var addresses []uint64
+	for _, r := range emit.Ranges(c) {
+		addresses = append(addresses, b.bufs[r.Buffer].addr+r.Offset)
 	}
-	groups := (uint64(c.M) + ownGroupSize - 1) / ownGroupSize
-	return b.timedLocked(func() result { return b.gpu.enqueue(k.module.function, groups, ownGroupSize, arguments) })
+	addresses[emit.ConstantsRange] = k.constants.addr
+	arguments := []unsafe.Pointer{unsafe.Pointer(&emit.Parameters(c, addresses)[0])}
+	groups := (uint64(c.Items) + emit.GroupSize - 1) / emit.GroupSize
+	return b.timedLocked(func() result { return b.gpu.enqueue(k.module.function, groups, emit.GroupSize, arguments) })
 }
 
 // Release implements offload.Compiled.

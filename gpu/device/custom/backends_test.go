@@ -106,10 +106,31 @@ func TestWildKernelsStayInTheirRows(t *testing.T) {
 	}
 }
 
+func TestCPULaunchesGeneratedKernels(t *testing.T) {
+	b, finished := newCPU(t), uint64(0)
+	for seed := *firstSeed; seed < *firstSeed+*kernels; seed++ {
+		requireInterpreters(t, b, seed, trial.GenerateLaunch(seed, true))
+		c := trial.GenerateLaunch(seed, false)
+		report := requireInterpreters(t, b, seed, c).Report
+		if _, fault := report.Fault(); fault.Kind() == ir.BadRead || fault.Kind() == ir.Invalid {
+			t.Fatalf("seed %d: a kernel that stays within its inputs has the fault %#x", seed, fault)
+		}
+		if report.MostFuel > 0 {
+			finished++
+		}
+	}
+	if finished < *kernels/2 {
+		t.Errorf("only %d of %d kernels have an item without a fault", finished, *kernels)
+	}
+}
+
 func TestMutatedKernelsStayInTheirRows(t *testing.T) {
 	b, accepted := newCPU(t), 0
 	for seed := *firstSeed; seed < *firstSeed+*kernels; seed++ {
 		c, random := trial.GenerateWild(seed), rand.New(rand.NewPCG(seed, 1))
+		if seed%2 == 0 {
+			c = trial.GenerateLaunch(seed, true)
+		}
 		original := c.Code
 		for range 10 {
 			c.Code = slices.Clone(original)
@@ -128,7 +149,8 @@ func TestMutatedKernelsStayInTheirRows(t *testing.T) {
 func TestFuelAndSitesOfFaultsAreFrozen(t *testing.T) {
 	digest := sha256.New()
 	for seed := range uint64(200) {
-		fmt.Fprintln(digest, trial.GenerateWild(seed).Interpret().Report)
+		report := trial.GenerateWild(seed).Interpret().Report
+		fmt.Fprintf(digest, "{%d %d}\n", report.FirstFault, report.MostFuel)
 	}
 	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "d1b0a54b62de41f8"; got != want {
 		t.Errorf("the reports have the digest %s, want %s", got, want)

@@ -12,14 +12,15 @@ import (
 // A Fault is the error of the first item that has not finished. Guests can read its text, so that must not change.
 type Fault struct {
 	Item uint32
+	// Map is the number of the Maps that a Queue has got before that of the item.
+	Map  int
 	text string
 }
 
 func (f *Fault) Error() string { return f.text }
 
 // explain describes the first fault of a report, whose command had a limit of fuel.
-func (l *launcher) explain(report ir.Report, limit uint32) *Fault {
-	k := l.kernel
+func (k *Kernel) explain(report ir.Report, limit, rowSize uint32) *Fault {
 	item, fault := report.Fault()
 	at := lineOf(k.code, wasm.Offsets(k.sites, fault.Site()))
 	var cause string
@@ -36,7 +37,7 @@ func (l *launcher) explain(report ir.Report, limit uint32) *Fault {
 		cause = "it reads outside its inputs, its row, its stack and its constants; check the index"
 	case ir.BadWrite:
 		cause = "it writes outside its row and its stack; check the index"
-		if l.request.RowSize == 0 {
+		if rowSize == 0 {
 			cause = "it writes outside its stack, and its row has no bytes; set the size of a row, or check the index"
 		}
 	case ir.Misaligned:
@@ -50,5 +51,5 @@ func (l *launcher) explain(report ir.Report, limit uint32) *Fault {
 	default:
 		cause = "the device has refused the kernel"
 	}
-	return &Fault{item, fmt.Sprintf("%sitem %d: %s", heading(k.code, at), item, cause)}
+	return &Fault{Item: item, text: fmt.Sprintf("%sitem %d: %s", heading(k.code, at), item, cause)}
 }

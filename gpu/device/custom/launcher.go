@@ -8,19 +8,16 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-var errImpossibleReport = errors.New("the device has given an impossible report")
-
 // inputAlignment is the multiple of bytes at which each input starts for the kernel.
 const inputAlignment = 16
 
 // A launcher holds the operands of one Map's commands.
 type launcher struct {
-	device  Device
+	scratch
 	kernel  *Kernel
 	request *kernel.Map
 
 	command kernel.Command // a template, without the range of items and the limit of fuel
-	buffers []kernel.Buffer
 	usage   Usage
 }
 
@@ -29,41 +26,6 @@ func (l *launcher) rowSize() uint64 { return max(uint64(l.request.RowSize), 1) }
 func (l *launcher) cellsCopy() kernel.Operand {
 	return kernel.Operand{Buffer: l.command.C.Buffer, Offset: kernel.ReportSize}
 }
-
-// check validates a Map, so that an error speaks of the Map and not of the commands made from it. The ranges of the
-// buffers are left for the device to check.
-func (l *launcher) check() error {
-	m, takes := l.request, l.kernel.Arguments
-	switch {
-	case len(m.Arguments) != len(takes):
-		return fmt.Errorf("it takes %d arguments after the item and its row, and has got %d", len(takes), len(m.Arguments))
-	case m.RowSize%4 != 0 || m.RowSize > kernel.MaxRowSize:
-		return fmt.Errorf("a row has %d bytes, and must have a multiple of 4 up to %d", m.RowSize, kernel.MaxRowSize)
-	case uint64(m.Sums)+uint64(m.Minima)+uint64(m.Maxima) > kernel.MaxCells:
-		return fmt.Errorf("it may have at most %d cells", kernel.MaxCells)
-	case m.Fuel > kernel.MaxItemFuel:
-		return fmt.Errorf("an item may have at most %d units of fuel, not %d", kernel.MaxItemFuel, m.Fuel)
-	case uint64(m.First)+uint64(m.Items) > 1<<32:
-		return errors.New("the number of an item must be below 2^32; pass a larger base as an argument")
-	}
-	var total uint64
-	for i, a := range m.Arguments {
-		switch {
-		case a.Type != takes[i] && (a.Type != Input || takes[i] != I32):
-			return fmt.Errorf("argument %d is %v, and the kernel takes %v", i+1, a.Type, takes[i])
-		case a.Type != Input:
-		case a.Value%4 != 0:
-			return fmt.Errorf("argument %d starts at byte %d, which is not a multiple of 4", i+1, a.Value)
-		case a.Size > kernel.MaxInputsSize-total:
-			return fmt.Errorf("its inputs exceed %d bytes; run it on parts of them", uint64(kernel.MaxInputsSize))
-		default:
-			total = roundUp(total+a.Size, inputAlignment)
-		}
-	}
-	return nil
-}
-
-func roundUp(n, multiple uint64) uint64 { return (n + multiple - 1) / multiple * multiple }
 
 // prepare puts the kernel, its arguments and its inputs on the device.
 func (l *launcher) prepare() (err error) {
@@ -101,10 +63,6 @@ func (l *launcher) prepare() (err error) {
 	return l.device.Write(scratch, reportAndCells, contents)
 }
 
-func words(b kernel.Buffer, offset uint64) kernel.Operand {
-	return kernel.Operand{Buffer: b, Type: kernel.I32, Offset: offset}
-}
-
 // An input is an argument with its position among all inputs.
 type input struct {
 	kernel.Argument
@@ -137,27 +95,4 @@ func (l *launcher) join(inputs []input, size uint64) (kernel.Operand, error) {
 		_, err = l.device.Submit(cmds)
 	}
 	return words(joined, 0), err
-}
-
-// appendCopy adds a command that copies some bytes, unless they are none.
-func appendCopy(cmds []kernel.Command, to, from kernel.Operand, size uint64) []kernel.Command {
-	if size == 0 {
-		return cmds
-	}
-	to.Type, from.Type = kernel.F32, kernel.F32 // The kernel Copy keeps every bit.
-	return append(cmds, kernel.Command{Op: kernel.Copy, Dst: to, A: from, M: 1, N: uint32(size / 4)})
-}
-
-func (l *launcher) alloc(size uint64) (kernel.Buffer, error) {
-	b, err := l.device.Alloc(roundUp(size, 4))
-	if err == nil {
-		l.buffers = append(l.buffers, b)
-	}
-	return b, err
-}
-
-func (l *launcher) release() {
-	for _, b := range l.buffers {
-		_ = l.device.Free(b) // This fails only for a closed session, which has freed the buffer.
-	}
 }

@@ -35,21 +35,13 @@ const (
 	fullDevice = 1 << 17
 )
 
-// Run checks a kernel and runs it; see Kernel.Run.
-func Run(d Device, code []byte, m *kernel.Map) (Usage, error) {
-	k, err := Open(code)
-	if err != nil {
-		return Usage{}, err
-	}
-	return k.Run(d, m)
-}
-
-// Run runs the items of m and waits for them. If one faults, the error is a *Fault, and the rows and cells hold the
-// results of only some items. The commands depend on nothing but m and what the items compute.
-func (k *Kernel) Run(d Device, m *kernel.Map) (Usage, error) {
-	l := &launcher{device: d, kernel: k, request: m}
-	defer l.release()
-	err := l.check()
+// RunJoined runs the items of m as stored jobs with version 8 of the kernel table need it, and waits for them. If one
+// faults, the error is a *Fault, and the rows and cells hold the results of only some items. The commands depend on
+// nothing but m and what the items compute.
+func (k *Kernel) RunJoined(d Device, m *kernel.Map) (Usage, error) {
+	l := &launcher{scratch: scratch{device: d}, kernel: k, request: m}
+	defer l.releaseFrom(0)
+	err := k.check(m, kernel.MaxCells)
 	if err == nil && m.Items > 0 {
 		if err = l.prepare(); err == nil {
 			err = l.runAll()
@@ -92,7 +84,7 @@ func (l *launcher) runAll() error {
 			}
 			done, size = done+count, size*growth
 		case fault.Kind() != ir.OutOfFuel || m.Fuel != 0:
-			return l.explain(report, uint32(limit))
+			return l.kernel.explain(report, uint32(limit), l.request.RowSize)
 		default:
 			needed, err := l.measure(uint64(item-m.First), limit)
 			if err != nil {
@@ -122,7 +114,7 @@ func (l *launcher) measure(index, limit uint64) (uint64, error) {
 		case err != nil || fault == 0:
 			return report.MostFuel, err
 		case fault.Kind() != ir.OutOfFuel || limit == kernel.MaxItemFuel:
-			return 0, l.explain(report, uint32(limit))
+			return 0, l.kernel.explain(report, uint32(limit), l.request.RowSize)
 		}
 	}
 }
@@ -145,7 +137,7 @@ func (l *launcher) launch(index, count, limit uint64) (ir.Report, error) {
 	if err := l.device.Read(c.C.Buffer, 0, encoded[:]); err != nil {
 		return ir.Report{}, err
 	}
-	report := operand.DecodeReport(encoded[:])
+	report := operand.Report(encoded[:]).Items()
 	// When a run is checked, the report comes from a provider's record and may be forged. Reject a report that could
 	// keep runAll from ending.
 	item, fault := report.Fault()

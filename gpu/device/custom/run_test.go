@@ -69,6 +69,14 @@ func countdownOver(t *testing.T, s *device.Session, counts []uint32) *kernel.Map
 	}
 }
 
+func runJoined(s *device.Session, code []byte, m *kernel.Map) (custom.Usage, error) {
+	k, err := custom.Open(code)
+	if err != nil {
+		return custom.Usage{}, err
+	}
+	return k.RunJoined(s, m)
+}
+
 func TestRunFindsALimitAndCountsEachItemOnce(t *testing.T) {
 	counts, sum := make([]uint32, 20_000), int64(7)
 	for i := range counts {
@@ -77,7 +85,7 @@ func TestRunFindsALimitAndCountsEachItemOnce(t *testing.T) {
 	}
 	s := newSession(t)
 	m := countdownOver(t, s, counts)
-	usage, err := custom.Run(s, encode(countdown()), m)
+	usage, err := runJoined(s, encode(countdown()), m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +134,7 @@ func TestFaultNamesTheItemAndTheLine(t *testing.T) {
 		s := newSession(t)
 		m := countdownOver(t, s, []uint32{1, 50, 0}) // The last takes 2^32 iterations.
 		change(m)
-		if _, err := custom.Run(s, code, m); err == nil || !strings.HasPrefix(err.Error(), want) {
+		if _, err := runJoined(s, code, m); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
@@ -145,7 +153,7 @@ func TestInputsOfAnySizeAreJoined(t *testing.T) {
 		m.Arguments = append(m.Arguments,
 			kernel.Argument{Type: custom.Input, Buffer: upload(t, s, input), Size: uint64(len(input))})
 	}
-	if _, err := custom.Run(s, encode(f), m); err != nil {
+	if _, err := runJoined(s, encode(f), m); err != nil {
 		t.Fatal(err)
 	}
 	if got := download[uint32](t, s, m.Rows.Buffer, 5); !slices.Equal(got, []uint32{11, 22, 33, 44, 55}) {
@@ -201,7 +209,7 @@ func TestCheckRefusesWithTheReason(t *testing.T) {
 func TestCallThatCannotReturnIsNotChecked(t *testing.T) {
 	const callIndirect = 0x11
 	code := encode(function(0).Op(Call, FirstFunction+1).Op(Unreachable), new(Function).Op(callIndirect, 0, 0))
-	_, err := custom.Run(newSession(t), code, &kernel.Map{First: 9, Items: 1})
+	err := custom.Run(newSession(t), code, &kernel.Map{First: 9, Items: 1})
 	if fault := new(custom.Fault); !errors.As(err, &fault) || fault.Item != 9 {
 		t.Errorf("got %v", err)
 	}

@@ -10,12 +10,10 @@ import (
 	"idlemesh/gpu/device/internal/custom/emit"
 	"idlemesh/gpu/device/internal/custom/ir"
 	"idlemesh/gpu/device/internal/custom/offload"
+	"idlemesh/gpu/device/internal/custom/operand"
 	"idlemesh/gpu/device/internal/dl"
 	"idlemesh/gpu/kernel"
 )
-
-// ownGroupSize is the number of items in a work-group. They share nothing, so a small group loses nothing.
-const ownGroupSize = 64
 
 // lackedForOwnKernels returns what a device with the given extensions and support of float32 lacks, or "".
 func lackedForOwnKernels(extensions string, fp uint64) string {
@@ -84,35 +82,19 @@ func (k *ownKernel) build(source string) (err error) {
 }
 
 // Launch implements offload.Compiled.
-func (k *ownKernel) Launch(c *kernel.Command, uniforms []uint64) (time.Duration, error) {
+func (k *ownKernel) Launch(decoded *operand.Call, cmds []kernel.Command) (time.Duration, error) {
 	b := k.backend
 	b.running.Lock()
 	defer b.running.Unlock()
-	placed, err := b.place([]kernel.Command{*c})
+	c, err := b.placeCall(decoded, cmds)
 	if err != nil {
 		return 0, err
 	}
-	c = &placed[0]
-	if c.C.Offset%8 != 0 { // Only a cut through a large buffer can have moved it.
-		return 0, fmt.Errorf("%w: the cells of an own kernel need a buffer of their own", ErrTooLarge)
-	}
 	args := &struct {
-		mems          [5]uintptr
-		parameters    emit.Parameters
 		global, local uintptr
 		events        [2]uintptr
-	}{parameters: emit.ParametersOf(c, uniforms), local: ownGroupSize}
-	args.global = (uintptr(c.M) + ownGroupSize - 1) / ownGroupSize * ownGroupSize
-	for i, o := range operands(c) {
-		args.mems[i] = b.lookup(o.Buffer).mem
-	}
-	args.mems[4] = k.constants.mem
-	s := call(b.cl.setKernelArg, k.function, uintptr(len(args.mems)), unsafe.Sizeof(args.parameters),
-		uintptr(unsafe.Pointer(&args.parameters)))
-	for i := 0; i < len(args.mems) && s == success; i++ {
-		s = call(b.cl.setKernelArg, k.function, uintptr(i), unsafe.Sizeof(args.mems[i]),
-			uintptr(unsafe.Pointer(&args.mems[i])))
-	}
+	}{global: (uintptr(c.Items) + emit.GroupSize - 1) / emit.GroupSize * emit.GroupSize, local: emit.GroupSize}
+	s := k.setArguments(c)
 	if s == success {
 		s = call(b.cl.enqueueNDRange, b.queue, k.function, 1, 0, uintptr(unsafe.Pointer(&args.global)),
 			uintptr(unsafe.Pointer(&args.local)), 0, 0, uintptr(unsafe.Pointer(&args.events[0])))
@@ -121,6 +103,39 @@ func (k *ownKernel) Launch(c *kernel.Command, uniforms []uint64) (time.Duration,
 		return 0, fmt.Errorf("%w: launch it: %w", offload.ErrCompiler, s)
 	}
 	return b.await(&args.events)
+}
+
+// placeCall returns a call like decoded, whose ranges each lie in one memory object.
+func (b *Backend) placeCall(decoded *operand.Call, cmds []kernel.Command) (*operand.Call, error) {
+	placed, err := b.place(cmds)
+	if err != nil {
+		return nil, err
+	}
+	c := new(operand.Call)
+	if len(placed) == len(cmds) {
+		c.Decode(placed)
+	}
+	if c.Items == 0 || c.Report.Offset%8 != 0 || c.Cells.Offset%8 != 0 { // Only a cut through a large buffer does this.
+		return nil, fmt.Errorf("%w: the operands of an own kernel need buffers of their own", ErrTooLarge)
+	}
+	c.Uniforms = decoded.Uniforms
+	return c, nil
+}
+
+func (k *ownKernel) setArguments(c *operand.Call) status {
+	b := k.backend
+	var mems []uintptr
+	var offsets []uint64
+	for _, r := range emit.Ranges(c) {
+		mems, offsets = append(mems, b.lookup(r.Buffer).mem), append(offsets, r.Offset)
+	}
+	mems[emit.ConstantsRange] = k.constants.mem
+	words := emit.Parameters(c, offsets)
+	s := call(b.cl.setKernelArg, k.function, uintptr(len(mems)), uintptr(8*len(words)), uintptr(unsafe.Pointer(&words[0])))
+	for i := 0; i < len(mems) && s == success; i++ {
+		s = call(b.cl.setKernelArg, k.function, uintptr(i), unsafe.Sizeof(mems[i]), uintptr(unsafe.Pointer(&mems[i])))
+	}
+	return s
 }
 
 // Release implements offload.Compiled.

@@ -3,9 +3,11 @@ package engine
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"unsafe"
 
 	"github.com/tetratelabs/wazero/api"
 
@@ -47,6 +49,7 @@ func (o *ownKernels) open(name string) (*custom.Kernel, error) {
 	if err != nil {
 		return nil, err
 	}
+	k.Tag = 1 + uint32(slices.Index(slices.Sorted(maps.Keys(o.byName)), name))
 	if o.checked == nil || len(o.checked) >= maxChecked {
 		o.checked = map[string]*custom.Kernel{}
 	}
@@ -54,61 +57,74 @@ func (o *ownKernels) open(name string) (*custom.Kernel, error) {
 	return k, nil
 }
 
+var errNoOwnKernels = errors.New("the job has not asked for own kernels; submit it with a newer meshctl")
+
 // mapItems implements the host function map.
 func mapItems(ctx context.Context, r *run, mem api.Memory, s []uint64) (uint64, error) {
-	const estimateOffset = 68
 	if !r.spec.Kernels.Has(kernel.Custom) {
-		return 1, errors.New("the job has not asked for own kernels; submit it with a newer meshctl")
+		return 1, errNoOwnKernels
 	}
-	address := s[0]
-	name, m, err := readMap(mem, address)
+	m, err := r.readMap(mem, s[0])
 	if err != nil {
 		return 1, err
 	}
-	k, err := r.gpu.own.open(name)
-	if err != nil {
-		return 1, err
+	if r.spec.Kernels.HasLaunch() {
+		err = r.runList(mem, []kernel.Command{{Op: kernel.Launch}}, []listedMap{m}, 1)
+		return status(err), err
 	}
 	var usage custom.Usage
-	defer r.profileOwnKernel(name, &usage)()
+	defer r.profileJoined(m.kernel.Name, &usage)()
 	_, err = kernels(func(context.Context, *run, api.Memory, []uint64) (_ uint64, err error) {
-		usage, err = k.Run(mapDevice{r}, m)
+		usage, err = m.kernel.RunJoined(mapDevice{r}, &m.Map)
 		return 0, err
 	})(ctx, r, mem, s)
-	mem.WriteUint32Le(uint32(address)+estimateOffset, m.Estimate)
+	m.storeEstimate(mem)
 	return status(err), err
 }
 
-// readMap decodes the kernel.MapRequest at an address.
-func readMap(mem api.Memory, address uint64) (name string, _ *kernel.Map, _ error) {
+func (m *listedMap) storeEstimate(mem api.Memory) {
+	const estimateOffset = 68
+	mem.WriteUint32Le(uint32(m.address)+estimateOffset, m.Estimate)
+}
+
+// readMap decodes the kernel.MapRequest at an address, and opens its kernel.
+func (r *run) readMap(mem api.Memory, address uint64) (m listedMap, err error) {
 	var q kernel.MapRequest
-	if err := decodeGuest(mem, address, &q); err != nil {
-		return "", nil, err
+	if err := readGuest(mem, address, unsafe.Slice(&q, 1)); err != nil {
+		return m, err
 	}
 	if q.ArgumentCount > kernel.MaxArguments {
-		return "", nil, fmt.Errorf("a kernel has at most %d arguments, not %d", kernel.MaxArguments, q.ArgumentCount)
+		return m, fmt.Errorf("a kernel has at most %d arguments, not %d", kernel.MaxArguments, q.ArgumentCount)
 	}
-	m := &kernel.Map{
+	m.address, m.Map = address, kernel.Map{
 		First: q.First, Items: q.Items, Rows: kernel.Operand{Buffer: q.Rows, Offset: q.RowsOffset}, RowSize: q.RowSize,
 		Cells: kernel.Operand{Buffer: q.Cells, Offset: q.CellsOffset}, Sums: q.Sums, Minima: q.Minima, Maxima: q.Maxima,
 		Arguments: make([]kernel.Argument, q.ArgumentCount), Fuel: q.Fuel, Estimate: q.Estimate,
 	}
 	name, ok := guestText(mem, uint64(q.Name), uint64(q.NameSize), maxText)
 	if !ok {
-		return "", nil, errors.New("the kernel's name lies outside the module's memory")
+		return m, errors.New("the kernel's name lies outside the module's memory")
 	}
-	return name, m, decodeGuest(mem, uint64(q.Arguments), m.Arguments)
+	if err := readGuest(mem, uint64(q.Arguments), m.Arguments); err != nil {
+		return m, err
+	}
+	m.kernel, err = r.gpu.own.open(name)
+	return m, err
 }
 
-func decodeGuest(mem api.Memory, address uint64, into any) error {
-	b, err := span(mem, address, uint64(binary.Size(into)))
-	if err == nil {
-		_, err = binary.Decode(b, binary.LittleEndian, into)
-	}
+// bytesOf returns the memory of structs that have the guest's layout, as they do on every supported platform.
+func bytesOf[T kernel.MapRequest | kernel.Argument | kernel.Command](values []T) []byte {
+	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(values))), uintptr(len(values))*unsafe.Sizeof(*new(T)))
+}
+
+func readGuest[T kernel.MapRequest | kernel.Argument](mem api.Memory, address uint64, into []T) error {
+	b, err := span(mem, address, uint64(len(bytesOf(into))))
+	copy(bytesOf(into), b)
 	return err
 }
 
-// A mapDevice makes the device calls of map. They are recorded, traced and charged as if the guest had made them.
+// A mapDevice makes the device calls of map and launch. They are recorded, traced and charged as if the guest had made
+// them.
 type mapDevice struct{ r *run }
 
 func (d mapDevice) Alloc(size uint64) (kernel.Buffer, error) {
@@ -127,13 +143,11 @@ func (d mapDevice) Read(b kernel.Buffer, off uint64, p []byte) error {
 	return d.r.life.acc.Read(b, off, p)
 }
 
-func (d mapDevice) Submit(cmds []kernel.Command) (ev kernel.Event, err error) {
+func (d mapDevice) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	r := d.r
 	r.waitWhilePaused()
 	r.fuel.take(uint64(len(cmds)) * sandbox.EachFuel)
-	if r.gpu.sent, err = binary.Append(nil, binary.LittleEndian, cmds); err != nil {
-		return 0, err
-	}
+	r.gpu.sent = bytesOf(cmds)
 	return r.life.acc.Submit(cmds)
 }
 

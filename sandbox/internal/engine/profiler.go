@@ -25,7 +25,9 @@ type profiler struct {
 	began     time.Time
 	inDevice  time.Duration
 	submitted bool        // the guest has neither read nor waited since its last submission
-	own       profile.Run // a row for each own kernel; the device reports only their total
+	own       profile.Run // a row for each own kernel of table 8, of which the device reports only the total
+	// tagged holds the name and the fuel of every other own kernel, by the name of the device's row.
+	tagged map[string]profile.Kernel
 }
 
 // profiled makes the device call with the given name report to the run's profiler, if there is one.
@@ -44,7 +46,7 @@ func (p *profiler) record(call string, began time.Time) {
 	took := time.Since(began)
 	p.inDevice += took
 	switch {
-	case call == "map":
+	case call == "map", call == "launch":
 		p.Submits++
 	case call == "submit":
 		p.Submits++
@@ -83,8 +85,20 @@ func customRow(rows []profile.Kernel) *profile.Kernel {
 	return new(profile.Kernel)
 }
 
-// profileOwnKernel returns a function that credits the Custom commands since this call to the named kernel.
-func (r *run) profileOwnKernel(name string, usage *custom.Usage) (finish func()) {
+// noteOwnKernel records the most fuel of an item of a kernel. A nil profiler ignores it.
+func (p *profiler) noteOwnKernel(k *custom.Kernel, fuel uint32) {
+	if p == nil {
+		return
+	}
+	if p.tagged == nil {
+		p.tagged = map[string]profile.Kernel{}
+	}
+	row := profile.TaggedName(k.Tag)
+	p.tagged[row] = profile.Kernel{Name: profile.OwnName(k.Name), ItemFuel: max(p.tagged[row].ItemFuel, uint64(fuel))}
+}
+
+// profileJoined returns a function that credits the Custom commands since this call to the named kernel.
+func (r *run) profileJoined(name string, usage *custom.Usage) (finish func()) {
 	d, ok := r.gpu.device.(profilingDevice)
 	if !ok || r.profiler == nil || len(r.profiler.own.Kernels) >= profile.MaxKernels/2 {
 		return func() {}
@@ -97,8 +111,13 @@ func (r *run) profileOwnKernel(name string, usage *custom.Usage) (finish func())
 	}
 }
 
-// withOwnKernels divides the device's row of Custom commands among the own kernels that have issued them.
+// withOwnKernels names the rows of own kernels, and divides that of Custom commands among those that have issued them.
 func (p *profiler) withOwnKernels(rows []profile.Kernel) []profile.Kernel {
+	for i := range rows {
+		if own, ok := p.tagged[rows[i].Name]; ok {
+			rows[i].Name, rows[i].ItemFuel = own.Name, own.ItemFuel
+		}
+	}
 	rest := customRow(rows)
 	for _, row := range p.own.Kernels {
 		*rest = rest.Minus(row)

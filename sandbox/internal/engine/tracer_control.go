@@ -33,15 +33,17 @@ func (t *tracer) submitPerturbed(cmds []kernel.Command) (ev kernel.Event, err er
 		return ev - min(ev, t.extraEvents), err
 	}
 	buf := make([]byte, 64<<10)
-	for i := range cmds {
-		if ev, err = device.Submit(cmds[i : i+1]); err == nil {
-			err = t.perturb(&cmds[i], t.pending.Calls+uint64(i), buf)
+	var calls uint64
+	for _, call := range kernel.Calls(cmds) {
+		if ev, err = device.Submit(call); err == nil {
+			err = t.perturb(&call[0], t.pending.Calls+calls, buf)
 		}
 		if err != nil {
 			return 0, err
 		}
+		calls++
 	}
-	t.extraEvents += kernel.Event(len(cmds) - 1)
+	t.extraEvents += kernel.Event(calls - 1)
 	return ev - t.extraEvents, nil
 }
 

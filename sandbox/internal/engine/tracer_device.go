@@ -140,7 +140,9 @@ func (d tracedDevice) Submit(cmds []kernel.Command) (ev kernel.Event, err error)
 	if err != nil {
 		return ev, err
 	}
-	t.pending.Calls += uint64(len(cmds))
+	for range kernel.Calls(cmds) {
+		t.pending.Calls++
+	}
 	// A sample would wait for one device of a group while the guest could keep the others busy.
 	if done := effort(d.Spent()); done >= t.pending.NextSample && t.r.deviceCount() == 1 {
 		t.pending.NextSample = done + sampleEvery

@@ -238,7 +238,7 @@ func TestGeneratedKernelsHaveTheResultsOfGo(t *testing.T) {
 		must(fmt.Sscan(line, &a, &b, &want))
 		name, have, row := names[i*len(names)/len(lines)], "panic", make([]byte, 8)
 		call.Arguments = append(number(a), number(b)...)
-		if _, err := custom.Run(device, kernels[name], &call); err == nil {
+		if err := custom.Run(device, kernels[name], &call); err == nil {
 			must(0, device.Read(call.Rows.Buffer, 0, row))
 			have = fmt.Sprint(toWords(row)[0])
 		}

@@ -106,7 +106,7 @@ func compare(t *testing.T, f any, k *custom.Kernel, agree func(a, b uint64) bool
 		for _, b := range edgeValues() {
 			want, panicked := callNatively(f, a, b)
 			call.Arguments = append(number(a), number(b)...)
-			_, err := k.Run(device, &call)
+			err := k.Run(device, &call)
 			if err != nil || panicked != "" {
 				if err == nil || !hasSameReason(err.Error(), panicked) {
 					t.Fatalf("for %#x and %#x, the error is %v, and Go's panic is %q", a, b, err, panicked)

@@ -105,7 +105,7 @@ func deviceRoute(t testing.TB, name string) route {
 				{Type: custom.I32, Value: 1}, {Type: custom.I64}, // These give each item its position.
 				{Type: custom.Input, Buffer: in, Size: uint64(len(w.input))}, {Type: custom.I64, Value: uint64(w.length)},
 			}, number(uint64(w.size))...)
-			must(k.Run(device, &call))
+			must(0, k.Run(device, &call))
 		}
 		run(min(w.items, 64)) // This compiles the kernel.
 		start := cpuTime()

@@ -285,8 +285,10 @@ static void execute(const launch *l) {
 result cuLaunchKernel(function *f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz,
                       unsigned shared, void *stream, void **args, void **extra) {
   if (!gx || gx > 0x7fffffff) return INVALID;
-  launch l = decode(f, gx, args);
-  execute(&l);
+  if (strcmp(f->name, "own_kernel")) { // That has other arguments.
+    launch l = decode(f, gx, args);
+    execute(&l);
+  }
   return clock_us += 3, last_kernel = ++enqueued, ADD(Launches, 1), OK;
 }
 

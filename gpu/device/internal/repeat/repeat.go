@@ -16,7 +16,7 @@ func Cut(cmds []kernel.Command) (before, run, after []kernel.Command) {
 		for end < len(cmds) && cmds[end].Op == cmds[start].Op {
 			end++
 		}
-		if end-start >= minRun {
+		if end-start >= minRun && !cmds[start].Op.IsOwn() {
 			return cmds[:start], cmds[start:end], cmds[end:]
 		}
 	}

@@ -116,8 +116,10 @@ result cuLaunchKernel(void *f, unsigned gx, unsigned gy, unsigned gz, unsigned b
     memcpy(k->variable[i].data, args[i], k->variable[i].size);
     if (k->variable[i].size == 8) allow(*(address *)args[i]);
   }
-  const call *x = args[5];
-  for (uint32_t i = 0; x->op == BATCH && i < x->m; i++)
+  int is_own = !strcmp(k->name, "own_kernel"); // Its only argument is a struct with all its addresses.
+  for (size_t i = 0; is_own && i < k->variable[0].size / sizeof(address); i++) allow(((address *)args[0])[i]);
+  const call *x = is_own ? NULL : args[5];
+  for (uint32_t i = 0; x && x->op == BATCH && i < x->m; i++)
     for (int j = 0; j < 4; j++) allow(*(address *)args[j] + members_of(*(address *)args[4], x)[i].distances[j]);
   if (setjmp(trapped)) return report(k, 1), pthread_mutex_unlock(&lock), ILLEGAL_ADDRESS;
   launch(k, gx, bx);

@@ -7,34 +7,57 @@ package emit
 
 import (
 	"idlemesh/gpu/device/internal/custom/ir"
-	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/device/internal/custom/operand"
 )
 
-// EntryPoint is the name of the function in the text. It takes the operands Dst, A, B and C of a Custom command, then
-// the program's constants, and then Parameters. It needs one thread for each item, and ignores further threads.
+// EntryPoint is the name of the function in the text. It needs one thread for each item, in blocks of GroupSize, and
+// ignores further threads. Its last argument is a struct of the words from Parameters. In OpenCL, which cannot pass an
+// address, the buffers of Ranges precede that.
 const EntryPoint = "own_kernel"
 
-// Parameters is the last argument of the entry point.
-type Parameters struct {
-	// Offsets holds the byte offset of each operand in its buffer. Only OpenCL uses them, because it cannot pass an
-	// address.
-	Offsets [4]uint64
-	// Zero is always zero, which a compiler cannot know.
-	Zero         uint64
-	First, Items uint32
-	Uniforms     [ir.FirstArgument]uint32
+// GroupSize is the number of threads in a block. A block of this size fits even if each thread takes the most
+// registers.
+const GroupSize = 2 * ir.GroupItems
+
+// These are the indices of the ranges of memory that a kernel uses.
+const (
+	rowsRange = iota
+	cellsRange
+	reportRange
+	ConstantsRange
+	firstInputRange
+)
+
+// Ranges returns the ranges of memory that a call uses. That of the program's constants is left zero.
+func Ranges(c *operand.Call) []operand.Range {
+	return append([]operand.Range{c.Rows, c.Cells, c.Report, {}}, c.Inputs...)
 }
 
-// ParametersOf returns the parameters of a command.
-func ParametersOf(c *kernel.Command, uniforms []uint64) Parameters {
-	p := Parameters{
-		Offsets: [4]uint64{c.Dst.Offset, c.A.Offset, c.B.Offset, c.C.Offset},
-		First:   c.Params[kernel.CustomFirstItem], Items: c.M,
+// These are the indices of the parameters. The places of the ranges follow the uniforms.
+const (
+	zeroWord = iota // is always zero, which a compiler cannot know
+	firstWord
+	itemsWord
+	firstUniformWord
+)
+
+// Parameters returns the parameters of a call. Places has the address of each range, or in OpenCL its offset.
+func Parameters(c *operand.Call, places []uint64) []uint64 {
+	words := []uint64{firstWord: uint64(c.First), itemsWord: uint64(c.Items)}
+	return append(append(words, c.Uniforms...), places...)
+}
+
+// placeWord returns the index of the parameter that holds the place of a range.
+func placeWord(p *ir.Program, index int) int {
+	return firstUniformWord + ir.FirstArgument + len(p.Arguments) + index
+}
+
+// rangeOf returns the range of a window other than the stack.
+func rangeOf(w ir.Window) int {
+	if w >= ir.Inputs {
+		return firstInputRange + int(w-ir.Inputs)
 	}
-	for i := range p.Uniforms {
-		p.Uniforms[i] = uint32(uniforms[i])
-	}
-	return p
+	return [...]int{ir.Constants: ConstantsRange, ir.Row: rowsRange}[w]
 }
 
 // variables returns the registers that a program assigns, in ascending order.

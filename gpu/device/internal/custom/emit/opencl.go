@@ -24,27 +24,35 @@ const openCLRounding = `
 %[1]s trunc_%[1]s(%[1]s x) { return signed_%[1]s(floor_%[1]s(signed_%[1]s(x, 0)), x); }
 `
 
-// Memory is accessed only as bytes and as words, because C forbids reading one type through another.
+// The function run_item returns the fuel for which its item counts. It accesses memory only as bytes and as words,
+// because C forbids reading one type through another.
 const openCLStart = `
-typedef struct { ulong offsets[4], zero; uint first, items, uniforms[%d]; } parameters;
-kernel void %s(global uchar *row, global const uchar *inputs, global const uchar *arguments, global uchar *results,
-    global const uchar *constants, const parameters p) {
-size_t index = get_global_id(0);
-if (index >= p.items) return;
-uint item = p.first + (uint)index, fault, words[%d];
+typedef struct { ulong words[%d]; } parameters;
+uint run_item(%s const parameters p, uint index) {
+uint item = (uint)p.words[%d] + index, fault, words[%d];
 private uchar *stack = (private uchar *)words;
-row += p.offsets[0] + index * p.uniforms[%d];
-inputs += p.offsets[1];
-arguments += p.offsets[2];
-volatile global ulong *report = (volatile global ulong *)(results + p.offsets[3]);
-volatile global long *cells = (volatile global long *)(report + 2);
 `
 
-// openCLEnd ends the kernel and updates the report. Each word of the report only grows, so a plain read lets most items
+// openCLEnd ends an item and updates the report. Each word of the report only grows, so a plain read lets most items
 // skip the atomic operation.
 const openCLEnd = `stop:;
 ulong entry = upsample(~item, fault);
 if (report[0] < entry) atom_max(report, entry);
+return p.words[%d];
+}
+kernel void %s(%s const parameters p) {
+size_t index = get_global_id(0), items = p.words[%d];
+uint used = index < items ? run_item(%s p, index) : 0;
+`
+
+// openCLGroupFuel has the first thread of each group add the group's fuel to the report.
+const openCLGroupFuel = `local uint fuel[%[1]d];
+size_t lane = get_local_id(0);
+fuel[lane] = used;
+barrier(CLK_LOCAL_MEM_FENCE);
+if (lane %% %[2]d == 0 && index < items) {
+  for (uint i = 1; i < %[2]d; i++) used = max(used, fuel[lane + i]);
+  atom_add((volatile global ulong *)(range%[3]d + p.words[%[4]d]) + 2, min((ulong)(items - index), %[2]dul) * used);
 }
 `
 
@@ -62,15 +70,35 @@ func OpenCL(p *ir.Program) string {
 	w.line("#pragma OPENCL FP_CONTRACT OFF")
 	w.defineRounding(ir.F32, 1<<23)
 	w.defineRounding(ir.F64, 1<<52)
-	fmt.Fprintf(w, openCLStart, ir.FirstArgument, EntryPoint, max(p.StackSize/4, 1), ir.RowSize)
+	ranges := firstInputRange + p.Inputs
+	declarations, names := listOfRanges("global uchar *", ranges), listOfRanges("", ranges)
+	fmt.Fprintf(w, openCLStart, placeWord(p, ranges), declarations, firstWord, max(p.StackSize/4, 1))
+	for i := range ranges {
+		w.line("range%d += p.words[%d];", i, placeWord(p, i))
+	}
+	w.line("range%d += index * p.words[%d];", rowsRange, firstUniformWord+ir.RowSize)
+	w.line("volatile global ulong *report = (volatile global ulong *)range%d;", reportRange)
+	w.line("volatile global long *cells = (volatile global long *)range%d;", cellsRange)
 	for _, r := range variables(p) {
 		w.line("%s r%d;", cType(p.TypeOf(r)), r)
 	}
 	for i := range p.Code {
 		w.instruction(&p.Code[i])
 	}
-	w.WriteString(openCLEnd)
+	fmt.Fprintf(w, openCLEnd, firstUniformWord+ir.FuelLimit, EntryPoint, declarations, itemsWord, names)
+	if !p.IsJoined {
+		fmt.Fprintf(w, openCLGroupFuel, GroupSize, ir.GroupItems, reportRange, placeWord(p, reportRange))
+	}
+	w.line("}")
 	return w.String()
+}
+
+func listOfRanges(prefix string, count int) string {
+	var list strings.Builder
+	for i := range count {
+		fmt.Fprintf(&list, "%srange%d, ", prefix, i)
+	}
+	return list.String()
 }
 
 func (w *openCLWriter) defineRounding(t ir.Type, leastWithoutFraction float64) {
@@ -140,8 +168,8 @@ func (w *openCLWriter) instruction(in *ir.Instr) {
 	case ir.Stop:
 		w.line("if (%s) { fault = %du; goto stop; }", w.condition(in.Cond), in.Imm)
 	case ir.Return:
-		w.line("ulong used = p.uniforms[%d] - %s;", ir.FuelLimit, w.value(in.A))
-		w.line("if (report[1] < used) atom_max(report + 1, used);\nreturn;")
+		w.line("ulong used = (uint)p.words[%d] - %s;", firstUniformWord+ir.FuelLimit, w.value(in.A))
+		w.line("if (report[1] < used) atom_max(report + 1, used);\nreturn used;")
 	case ir.Store:
 		for i, part := range w.parts(in) {
 			w.line("%s = %s >> %d;", part, w.bits(in.B), 4*i*int(in.Size))
@@ -156,10 +184,9 @@ func (w *openCLWriter) instruction(in *ir.Instr) {
 
 // parts returns the one or two bytes or words of a load or a store, with the lower one first.
 func (w *openCLWriter) parts(in *ir.Instr) []string {
-	window := [...]string{ir.Constants: "constants", ir.Stack: "stack", ir.Row: "row", ir.Inputs: "inputs"}[in.Window]
-	space, unit := "global", "uchar"
-	if in.Window == ir.Stack {
-		space = "private"
+	window, space, unit := "stack", "private", "uchar"
+	if in.Window != ir.Stack {
+		window, space = fmt.Sprint("range", rangeOf(in.Window)), "global"
 	}
 	if in.Size >= 4 {
 		unit = "uint"
@@ -189,13 +216,7 @@ func (w *openCLWriter) expression(in *ir.Instr) string {
 	case ir.Item:
 		return "item"
 	case ir.Uniform:
-		if in.Imm < ir.FirstArgument {
-			return fmt.Sprintf("p.uniforms[%d]", in.Imm)
-		}
-		word := func(i uint32) string {
-			return fmt.Sprintf("((global const uint *)arguments)[%d]", 2*(in.Imm-ir.FirstArgument)+i)
-		}
-		return join(t, word(0), word(1))
+		return join(t, fmt.Sprintf("p.words[%d]", firstUniformWord+in.Imm))
 	case ir.Load:
 		return join(t, w.parts(in)...)
 	case ir.Select:
@@ -278,7 +299,7 @@ func (w *openCLWriter) division(in *ir.Instr) string {
 		kind, x, y = cType(t), w.value(in.A), w.value(in.B)
 	}
 	if !t.IsFloat() && !w.program.Registers[in.B].IsConst {
-		y = fmt.Sprintf("(%s ^ (%s)p.zero)", y, kind)
+		y = fmt.Sprintf("(%s ^ (%s)p.words[%d])", y, kind, zeroWord)
 	}
 	return fmt.Sprintf("%s %s %s", x, cOperator(in.Op), y)
 }

@@ -3,7 +3,6 @@ package emit
 import (
 	"fmt"
 	"strings"
-	"unsafe"
 
 	"idlemesh/gpu/device/internal/custom/ir"
 )
@@ -13,29 +12,26 @@ import (
 const ptxStart = `.version 6.5
 .target sm_70
 .address_size 64
-.visible .entry %s(.param .u64 rows, .param .u64 inputs, .param .u64 arguments, .param .u64 results,
-  .param .u64 constants, .param .align 8 .b8 parameters[%d])
+.visible .entry %s(.param .align 8 .b8 parameters[%d])
 {
 .local .align 8 .b8 frame[%d];
 .reg .pred %%p;
-.reg .b32 %%a<%d>, %%t<3>, %%item, %%fault;
-.reg .b64 %%b<%d>, %%u<3>, %%row, %%inputs, %%arguments, %%results, %%constants, %%stack, %%at;
+.reg .b32 %%a<%d>, %%t<3>, %%index, %%item, %%fault, %%used;
+.reg .b64 %%b<%d>, %%u<3>, %%row, %%report, %%stack, %%at;
 mov.u32 %%t0, %%ctaid.x;
 mov.u32 %%t1, %%ntid.x;
 mov.u32 %%t2, %%tid.x;
-mad.lo.u32 %%item, %%t0, %%t1, %%t2;
-ld.param.u32 %%t0, [parameters+%d];
-setp.ge.u32 %%p, %%item, %%t0;
-@%%p ret;
-ld.param.u32 %%t0, [parameters+%d];
-ld.param.u64 %%row, [rows];
-mad.wide.u32 %%row, %%item, %%t0, %%row;
-ld.param.u32 %%t0, [parameters+%d];
-add.u32 %%item, %%item, %%t0;
-ld.param.u64 %%inputs, [inputs];
-ld.param.u64 %%arguments, [arguments];
-ld.param.u64 %%results, [results];
-ld.param.u64 %%constants, [constants];
+mad.lo.u32 %%index, %%t0, %%t1, %%t2;
+mov.u32 %%used, 0;
+ld.param.u64 %%report, %s;
+ld.param.u32 %%t0, %s;
+setp.ge.u32 %%p, %%index, %%t0;
+@%%p bra $end;
+ld.param.u32 %%t0, %s;
+ld.param.u64 %%row, %s;
+mad.wide.u32 %%row, %%index, %%t0, %%row;
+ld.param.u32 %%t0, %s;
+add.u32 %%item, %%index, %%t0;
 mov.u64 %%stack, frame;
 `
 
@@ -55,22 +51,46 @@ func PTX(p *ir.Program) string {
 		w.names[r] = fmt.Sprint(forWidth(p.TypeOf(r), "%a", "%b"), counts[bits])
 		counts[bits]++
 	}
-	var layout Parameters
-	fmt.Fprintf(w, ptxStart, EntryPoint, unsafe.Sizeof(layout), max(p.StackSize, 8), counts[32], counts[64],
-		unsafe.Offsetof(layout.Items), uniformOffset(ir.RowSize), unsafe.Offsetof(layout.First))
+	fmt.Fprintf(w, ptxStart, EntryPoint, 8*placeWord(p, firstInputRange+p.Inputs), max(p.StackSize, 8), counts[32],
+		counts[64], w.place(reportRange), parameter(itemsWord), uniform(ir.RowSize), w.place(rowsRange),
+		parameter(firstWord))
 	for i := range p.Code {
 		w.instruction(&p.Code[i])
 	}
 	w.WriteString("$stop:\n")
 	w.op("not.b32", "%t0", "%item")
 	w.op("mov.b64", "%u0", "{%fault, %t0}")
-	w.raiseReport("[%results]")
-	w.WriteString("}\n")
+	w.op("ld.param.u32", "%used", uniform(ir.FuelLimit))
+	w.raiseReport("[%report]")
+	w.WriteString("$end:\n")
+	if !p.IsJoined {
+		w.addGroupFuel()
+	}
+	w.WriteString("ret;\n}\n")
 	return w.String()
 }
 
-func uniformOffset(index uint32) uintptr {
-	return unsafe.Offsetof(Parameters{}.Uniforms) + 4*uintptr(index)
+func parameter(word int) string { return fmt.Sprintf("[parameters+%d]", 8*word) }
+
+func uniform(index uint32) string { return parameter(firstUniformWord + int(index)) }
+
+func (w *ptxWriter) place(index int) string { return parameter(placeWord(w.program, index)) }
+
+// addGroupFuel has the first thread of each warp, which is a group, add the group's fuel to the report.
+func (w *ptxWriter) addGroupFuel() {
+	for distance := ir.GroupItems / 2; distance > 0; distance /= 2 {
+		w.op("xor.b32", "%t1", "%index", fmt.Sprint(distance)) // The shuffle takes only the low five bits.
+		w.op("shfl.sync.idx.b32", "%t0", "%used", "%t1", "31", "0xffffffff")
+		w.op("max.u32", "%used", "%used", "%t0")
+	}
+	w.op("and.b32", "%t0", "%index", fmt.Sprint(ir.GroupItems-1))
+	w.op("setp.ne.u32", "%p", "%t0", "0")
+	w.op("@%p ret")
+	w.op("ld.param.u32", "%t0", parameter(itemsWord))
+	w.op("sub.u32", "%t0", "%t0", "%index")
+	w.op("min.u32", "%t0", "%t0", fmt.Sprint(ir.GroupItems))
+	w.op("mul.wide.u32", "%u0", "%t0", "%used")
+	w.op("atom.global.add.u64", "%u1", "[%report+16]", "%u0")
 }
 
 func forWidth(t ir.Type, narrow, wide string) string {
@@ -93,13 +113,13 @@ func (w *ptxWriter) op(name string, operands ...string) {
 	fmt.Fprintf(w, "%s %s;\n", name, strings.Join(operands, ", "))
 }
 
-// raiseReport ends the thread, after making a word of the report at least %u0. The word only grows, so a plain read
+// raiseReport ends the item, after making a word of the report at least %u0. The word only grows, so a plain read
 // spares most threads the atomic operation.
 func (w *ptxWriter) raiseReport(word string) {
 	w.op("ld.global.u64", "%u1", word)
 	w.op("setp.lt.u64", "%p", "%u1", "%u0")
 	w.op("@%p atom.global.max.u64", "%u1", word, "%u0")
-	w.op("ret")
+	w.op("bra", "$end")
 }
 
 func hex(bits uint64) string { return fmt.Sprintf("%#xU", bits) }
@@ -151,25 +171,26 @@ func (w *ptxWriter) instruction(in *ir.Instr) {
 		w.op(guard+"mov.b32", "%fault", hex(uint64(in.Imm)))
 		w.op(guard+"bra", "$stop")
 	case ir.Return:
-		w.op("ld.param.u32", "%t0", fmt.Sprintf("[parameters+%d]", uniformOffset(ir.FuelLimit)))
-		w.op("sub.u32", "%t0", "%t0", w.bits(in.A))
-		w.op("cvt.u64.u32", "%u0", "%t0")
-		w.raiseReport("[%results+8]")
+		w.op("ld.param.u32", "%t0", uniform(ir.FuelLimit))
+		w.op("sub.u32", "%used", "%t0", w.bits(in.A))
+		w.op("cvt.u64.u32", "%u0", "%used")
+		w.raiseReport("[%report+8]")
 	case ir.Move, ir.Bitcast:
 		w.op("mov"+suffix("b", t), dst, w.bits(in.A))
 	case ir.Item:
 		w.op("mov.b32", dst, "%item")
 	case ir.Uniform:
-		w.uniform(in)
+		w.op(fmt.Sprint("ld.param.u", t.Bits()), dst, uniform(in.Imm))
 	case ir.Select:
 		w.choose(in)
 	case ir.Load, ir.Store:
 		w.access(in)
 	case ir.Accumulate:
 		w.op("mov.b32", "%t0", w.bits(in.A))
-		w.op("mad.wide.u32", "%at", "%t0", "8", "%results")
+		w.op("ld.param.u64", "%at", w.place(cellsRange))
+		w.op("mad.wide.u32", "%at", "%t0", "8", "%at")
 		operation := [...]string{ir.Sums: "add.u64", ir.Minima: "min.s64", ir.Maxima: "max.s64"}[in.Imm]
-		w.op("atom.global."+operation, "%u0", "[%at+16]", w.bits(in.B))
+		w.op("atom.global."+operation, "%u0", "[%at]", w.bits(in.B))
 	case ir.Convert, ir.ExtendU:
 		w.convert(in)
 	default:
@@ -179,15 +200,6 @@ func (w *ptxWriter) instruction(in *ir.Instr) {
 			w.integer(in)
 		}
 	}
-}
-
-func (w *ptxWriter) uniform(in *ir.Instr) {
-	if in.Imm < ir.FirstArgument {
-		w.op("ld.param.u32", w.names[in.Dst], fmt.Sprintf("[parameters+%d]", uniformOffset(in.Imm)))
-		return
-	}
-	w.op("add.u64", "%at", "%arguments", fmt.Sprint(8*(in.Imm-ir.FirstArgument)))
-	w.load(in.Dst, ".global", w.program.TypeOf(in.Dst).Bits()/8)
 }
 
 func (w *ptxWriter) choose(in *ir.Instr) {
@@ -212,10 +224,14 @@ func (w *ptxWriter) load(dst ir.Reg, space string, size int) {
 
 // access writes a load or a store, in the address space of its window.
 func (w *ptxWriter) access(in *ir.Instr) {
-	window := [...]string{ir.Constants: "%constants", ir.Stack: "%stack", ir.Row: "%row", ir.Inputs: "%inputs"}[in.Window]
-	space := ".global"
-	if in.Window == ir.Stack {
-		space = ".local"
+	window, space := "%u0", ".global"
+	switch in.Window {
+	case ir.Stack:
+		window, space = "%stack", ".local"
+	case ir.Row:
+		window = "%row"
+	default:
+		w.op("ld.param.u64", window, w.place(rangeOf(in.Window)))
 	}
 	w.op("mov.b32", "%t0", w.bits(in.A))
 	w.op("cvt.u64.u32", "%at", "%t0")

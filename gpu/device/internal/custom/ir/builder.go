@@ -280,6 +280,7 @@ func (b *Builder) Finish() {
 		}
 	}
 	b.program.Code = code
+	b.program.removeUnreachableCode()
 	b.program.removeDeadCode()
 	b.program.canonicalizeNaNs()
 }

@@ -7,7 +7,7 @@ type Batch struct {
 	First, Items uint32
 	Uniforms     []uint64
 	Rows         []byte // receives the results: Uniforms[RowSize] bytes for each item, from item First on
-	Inputs       []byte
+	Inputs       [][]byte
 	Cells        []int64 // No other batch may use these at the same time.
 	Report       *Report
 }
@@ -15,14 +15,16 @@ type Batch struct {
 // An Interpreter runs a program on any CPU, and defines what the other back ends must compute. It is not safe for
 // concurrent use.
 type Interpreter struct {
-	// FetchInputs returns the inputs from an offset on: at least 8 bytes, or all that remain. If it is nil, the inputs
-	// are in Batch.Inputs.
-	FetchInputs func(offset uint32) []byte
+	// FetchInput returns an input from an offset on: at least 8 bytes, or all that remain. If it is nil, the inputs are
+	// in Batch.Inputs.
+	FetchInput func(input int, offset uint32) []byte
+	// IgnoresCells says that Batch.Cells is not needed, because accumulating does nothing.
+	IgnoresCells bool
 
 	program *Program
 	labels  []int
 	values  []uint64
-	windows [Inputs + 1][]byte
+	windows [][]byte
 }
 
 // NewInterpreter returns an interpreter of p.
@@ -36,6 +38,7 @@ func NewInterpreter(p *Program) *Interpreter {
 			m.labels[in.Imm] = i
 		}
 	}
+	m.windows = make([][]byte, int(Inputs)+p.Inputs)
 	m.windows[Constants] = p.Constants
 	m.windows[Stack] = make([]byte, p.StackSize)
 	return m
@@ -43,16 +46,20 @@ func NewInterpreter(p *Program) *Interpreter {
 
 // Run runs the items of a batch.
 func (m *Interpreter) Run(b Batch) {
-	m.windows[Inputs] = b.Inputs
+	copy(m.windows[Inputs:], b.Inputs)
 	rowSize := b.Uniforms[RowSize]
-	for i := range b.Items {
-		m.windows[Row] = b.Rows[uint64(i)*rowSize:][:rowSize]
-		m.runItem(b.First+i, &b)
+	for first := uint64(0); first < uint64(b.Items); first += GroupItems {
+		count, most := min(GroupItems, uint64(b.Items)-first), uint64(0)
+		for i := first; i < first+count; i++ {
+			m.windows[Row] = b.Rows[i*rowSize:][:rowSize]
+			most = max(most, m.runItem(b.First+uint32(i), &b))
+		}
+		b.Report.Fuel += count * most
 	}
 }
 
-// runItem interprets the program for one item, until it returns or faults.
-func (m *Interpreter) runItem(item uint32, b *Batch) {
+// runItem interprets the program for one item, and returns the fuel for which it counts.
+func (m *Interpreter) runItem(item uint32, b *Batch) uint64 {
 	p, v := m.program, m.values
 	for pc := 0; ; pc++ {
 		switch in := &p.Code[pc]; in.Op {
@@ -78,8 +85,10 @@ func (m *Interpreter) runItem(item uint32, b *Batch) {
 			binary.LittleEndian.PutUint64(word[:], v[in.B])
 			copy(m.memory(in), word[:])
 		case Accumulate:
-			cell := &b.Cells[v[in.A]]
-			*cell = Combine(in.Imm, *cell, int64(v[in.B]))
+			if !m.IgnoresCells {
+				cell := &b.Cells[v[in.A]]
+				*cell = Combine(in.Imm, *cell, int64(v[in.B]))
+			}
 		case Jump:
 			if m.holds(in.Cond) {
 				pc = m.labels[in.Imm]
@@ -87,11 +96,12 @@ func (m *Interpreter) runItem(item uint32, b *Batch) {
 		case Stop:
 			if m.holds(in.Cond) {
 				b.Report.AddFault(item, Fault(in.Imm))
-				return
+				return b.Uniforms[FuelLimit]
 			}
 		case Return:
-			b.Report.MostFuel = max(b.Report.MostFuel, b.Uniforms[FuelLimit]-v[in.A])
-			return
+			used := b.Uniforms[FuelLimit] - v[in.A]
+			b.Report.MostFuel = max(b.Report.MostFuel, used)
+			return used
 		default:
 			v[in.Dst] = Evaluate(in.Op, p.TypeOf(in.Dst), p.TypeOf(in.A), v[in.A], v[in.B])
 		}
@@ -105,8 +115,8 @@ func (m *Interpreter) holds(c Cond) bool {
 // memory returns the bytes of a load or a store. Like a compiled kernel, it does not wrap the address.
 func (m *Interpreter) memory(in *Instr) []byte {
 	start := m.values[in.A] + uint64(in.Imm)
-	if in.Window == Inputs && m.FetchInputs != nil {
-		return m.FetchInputs(uint32(start))[:in.Size]
+	if in.Window >= Inputs && m.FetchInput != nil {
+		return m.FetchInput(int(in.Window-Inputs), uint32(start))[:in.Size]
 	}
 	window := m.windows[in.Window]
 	return window[start : start+uint64(in.Size) : len(window)]

@@ -150,7 +150,7 @@ func (c Cond) Not() Cond {
 // is aligned only to 4.
 type Window uint8
 
-// These are the windows.
+// These are the windows. Input i is the window Inputs+i.
 const (
 	Constants Window = iota
 	Stack
@@ -172,10 +172,10 @@ type Instr struct {
 func (in *Instr) Sources() [4]*Reg { return [4]*Reg{&in.A, &in.B, &in.Cond.X, &in.Cond.Y} }
 
 // These are the indices of the uniforms, which are the values that all items of a command share. All but the arguments
-// have the type I32.
+// have the type I32. The uniform of an argument that is an input holds its size in bytes.
 const (
 	RowSize    = iota // in bytes
-	InputsSize        // in bytes
+	InputsSize        // in bytes, if the inputs are joined
 	FuelLimit
 	Sums // the number of cells that sum; Minima and Maxima count theirs likewise
 	Minima
@@ -193,6 +193,10 @@ type Program struct {
 	Constants []byte // the contents of that window, in whole words
 	StackSize uint32 // a multiple of 8
 	Sites     []Site
+	MostFuel  uint64 // bounds the fuel of an item; above every limit if the kernel may repeat an instruction
+	Inputs    int    // the number of their windows
+	KeepsRows bool   // The code does not clear the row.
+	IsJoined  bool   // The program is that of a custom command, whose report has no Fuel.
 }
 
 // A Site is an instruction of the kernel's module, as reached through one chain of calls.

@@ -28,6 +28,36 @@ func (f flow) spread(marked []bool) {
 	}
 }
 
+// removeUnreachableCode deletes the instructions that no path reaches, and the labels of no jump.
+func (p *Program) removeUnreachableCode() {
+	isTarget, isReached := make([]bool, p.Labels), true
+	var loops []bool // whether each open loop is reached
+	code := p.Code[:0]
+	for _, in := range p.Code {
+		keeps := isReached
+		switch in.Op {
+		case Label:
+			keeps = isTarget[in.Imm]
+			isReached = isReached || keeps
+		case Loop:
+			loops = append(loops, isReached)
+		case EndLoop:
+			keeps, loops = loops[len(loops)-1], loops[:len(loops)-1]
+		case Jump, Stop:
+			if isReached && in.Op == Jump {
+				isTarget[in.Imm] = true
+			}
+			isReached = isReached && in.Cond.Test != Always
+		case Return:
+			keeps = true
+		}
+		if keeps {
+			code = append(code, in)
+		}
+	}
+	p.Code = code
+}
+
 // removeDeadCode deletes the instructions whose results nothing needs.
 func (p *Program) removeDeadCode() {
 	isNeeded, needs := make([]bool, len(p.Registers)), make(flow, len(p.Registers))

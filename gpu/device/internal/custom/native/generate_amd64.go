@@ -242,7 +242,7 @@ func (g *generator) address(in *ir.Instr) operand {
 	if in.Window == ir.Row {
 		g.op(opLoad, true, rax, inFrame(g.row))
 	} else {
-		g.op(opLoad, true, rax, frameWord(wordOf(in.Window)))
+		g.op(opLoad, true, rax, frameWord(wordOf(g.program, in.Window)))
 	}
 	if in.Imm > math.MaxInt32 {
 		g.op(opAdd, true, rax, g.constant(uint64(in.Imm)))

@@ -214,7 +214,7 @@ func (g *generator) access(in *ir.Instr, kind opcode, r register) {
 	base, offset := frameReg, in.Imm+uint32(g.stack)
 	if in.Window != ir.Stack {
 		base, offset = baseReg, in.Imm
-		g.loadWord(baseReg, wordOf(in.Window))
+		g.loadWord(baseReg, wordOf(g.program, in.Window))
 	}
 	position := g.read(in.A, spareC)
 	if offset == 0 {

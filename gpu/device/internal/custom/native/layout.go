@@ -32,7 +32,7 @@ func floatsOf(p *ir.Program) (isFloat []bool) {
 func newLayout(p *ir.Program, general, vector []register, isVector []bool) layout {
 	l := layout{program: p, isVector: isVector, spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
 	l.registers = allocate(p, general, vector, isVector)
-	l.stack = 8 * (firstUniformWord + ir.FirstArgument + len(p.Arguments))
+	l.stack = 8 * wordOf(p, ir.Inputs+ir.Window(p.Inputs))
 	l.frame = make([]byte, l.stack+int(p.StackSize))
 	return l
 }
@@ -86,8 +86,11 @@ func (l *layout) fallsThrough(i int, label uint32) bool {
 }
 
 // wordOf returns the word of the frame that holds the address of a window other than the stack.
-func wordOf(w ir.Window) int {
-	return [...]int{ir.Constants: constantsWord, ir.Row: rowWord, ir.Inputs: inputsWord}[w]
+func wordOf(p *ir.Program, w ir.Window) int {
+	if w >= ir.Inputs {
+		return firstUniformWord + ir.FirstArgument + len(p.Arguments) + int(w-ir.Inputs)
+	}
+	return [...]int{ir.Constants: constantsWord, ir.Row: rowWord}[w]
 }
 
 // A buffer holds machine code whose jumps are not resolved yet.

@@ -15,6 +15,7 @@ type countingRunner struct {
 }
 
 func (r countingRunner) Run(b ir.Batch) {
+	r.lockstep.bind(r.kernel.Program, &b)
 	for done := uint32(0); done < b.Items; done += Lanes {
 		group := b
 		group.First, group.Items, group.Rows = b.First+done, Lanes, b.Rows[uint64(done)*b.Uniforms[ir.RowSize]:]

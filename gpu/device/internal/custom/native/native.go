@@ -44,7 +44,10 @@ type function struct {
 func Compile(p *ir.Program) *Kernel {
 	k := &Kernel{Program: p}
 	if canExecute() {
-		k.single, k.lockstep = k.load(generate(p)), k.load(generateLockstep(p))
+		k.single = k.load(generate(p))
+		if !p.KeepsRows {
+			k.lockstep = k.load(generateLockstep(p))
+		}
 	}
 	return k
 }

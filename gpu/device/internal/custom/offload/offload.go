@@ -33,16 +33,16 @@ type Wait = func() (time.Duration, error)
 
 // A Compiled is a kernel on a device.
 type Compiled interface {
-	// Launch runs a command, and waits for it. It returns the device time.
-	Launch(c *kernel.Command, uniforms []uint64) (time.Duration, error)
+	// Launch runs the call that some commands encode, and waits for it. It returns the device time.
+	Launch(c *operand.Call, cmds []kernel.Command) (time.Duration, error)
 	Release()
 }
 
-// A Runner runs the Custom commands of one backend. All exported fields are required.
+// A Runner runs the own kernels of one backend. All exported fields are required.
 type Runner struct {
 	Memory  Memory
 	Compile func(*ir.Program) (Compiled, error)
-	// Enqueue queues commands other than Custom.
+	// Enqueue queues the commands of the built-in kernels.
 	Enqueue func([]kernel.Command) (Wait, error)
 
 	mu    sync.Mutex
@@ -54,78 +54,99 @@ type entry struct {
 	program *ir.Program
 }
 
-func isCustom(c kernel.Command) bool { return c.Op == kernel.Custom }
+func isOwn(c kernel.Command) bool { return c.Op.IsOwn() }
 
-// Run queues any commands, and returns the function that waits for them. If one of them is a Custom, Run itself waits
-// for them all, because it can read a Custom's kernel only once the earlier commands have finished.
+// Run queues any commands, and returns the function that waits for them. If one of them serves an own kernel, Run
+// itself waits for them all, because it can read that kernel only once the earlier commands have finished.
 func (r *Runner) Run(cmds []kernel.Command) (Wait, error) {
-	if !slices.ContainsFunc(cmds, isCustom) {
+	if !slices.ContainsFunc(cmds, isOwn) {
 		return r.Enqueue(cmds)
 	}
 	var total time.Duration
 	for len(cmds) > 0 {
-		n := slices.IndexFunc(cmds, isCustom)
-		if n < 0 {
+		n, run := slices.IndexFunc(cmds, isOwn), r.runBuiltIn
+		switch {
+		case n == 0:
+			n, run = kernel.CallLen(cmds), r.runOwn
+		case n < 0:
 			n = len(cmds)
 		}
-		took, err := r.runLeading(cmds, n)
+		took, err := run(cmds[:n])
 		if err != nil {
 			return nil, err
 		}
-		total, cmds = total+took, cmds[max(n, 1):]
+		total, cmds = total+took, cmds[n:]
 	}
 	return func() (time.Duration, error) { return total, nil }, nil
 }
 
-// runLeading runs the first n commands, or the first if n is zero, and waits for them.
-func (r *Runner) runLeading(cmds []kernel.Command, n int) (time.Duration, error) {
-	if n == 0 {
-		return r.runCustom(&cmds[0])
-	}
-	wait, err := r.Enqueue(cmds[:n])
+func (r *Runner) runBuiltIn(cmds []kernel.Command) (time.Duration, error) {
+	wait, err := r.Enqueue(cmds)
 	if err != nil {
 		return 0, err
 	}
 	return wait()
 }
 
-// runCustom runs one Custom command and waits for it. It reads the kernel's code from the device, compiles it unless it
-// is cached, launches it, and spot-checks the result.
-func (r *Runner) runCustom(c *kernel.Command) (time.Duration, error) {
+func (r *Runner) read(from operand.Range) ([]byte, error) {
+	contents := make([]byte, from.Size)
+	return contents, r.Memory.Read(from.Buffer, from.Offset, contents)
+}
+
+// runOwn runs one call and waits for it. It reads the kernel's code from the device, compiles it unless it is cached,
+// launches it, and spot-checks the result.
+func (r *Runner) runOwn(cmds []kernel.Command) (took time.Duration, err error) {
+	if cmds[0].Op == kernel.Charge {
+		return 0, nil
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	contents := make([]byte, operand.Size(c))
-	if err := r.Memory.Read(c.B.Buffer, c.B.Offset, contents); err != nil {
+	var c operand.Call
+	c.Decode(cmds)
+	report, err := r.read(c.Report)
+	if err != nil || operand.Report(report).Cancels() {
 		return 0, err
 	}
-	code, uniforms := operand.Split(c, contents)
+	k, valid, err := r.compiled(&c)
+	if err != nil {
+		return 0, err
+	}
+	if !valid {
+		return 0, r.finish(&c, report, c.InvalidReport())
+	}
+	spots, err := r.chooseSpots(&c, k.program)
+	if err != nil {
+		return 0, err
+	}
+	if took, err = k.Launch(&c, cmds); err != nil {
+		return 0, err
+	}
+	if report, err = r.read(c.Report); err != nil {
+		return 0, err
+	}
+	if err := r.checkSpots(&c, spots, report); err != nil {
+		return 0, err
+	}
+	return took, r.finish(&c, report, ir.Report{})
+}
+
+func (r *Runner) compiled(c *operand.Call) (k entry, valid bool, err error) {
+	contents, err := r.read(c.Code)
+	if err != nil {
+		return k, false, err
+	}
 	r.cache.Release = entry.Release
 	r.cache.Compile = func(p *ir.Program) (entry, error) {
 		compiled, err := r.Compile(p)
 		return entry{compiled, p}, err
 	}
-	k, valid, err := r.cache.Get(code, uniforms)
-	if err != nil {
-		return 0, err
-	}
-	if !valid {
-		return 0, r.reportInvalid(c)
-	}
-	took, err := k.Launch(c, uniforms)
-	if err != nil {
-		return 0, err
-	}
-	return took, r.spotCheck(c, k.program, uniforms)
+	return r.cache.Get(c.TakeArguments(contents), c)
 }
 
-// reportInvalid tells the guest that a command's code is no valid kernel. The command's report is in its operand C.
-func (r *Runner) reportInvalid(c *kernel.Command) error {
-	var report [kernel.ReportSize]byte
-	if err := r.Memory.Read(c.C.Buffer, c.C.Offset, report[:]); err != nil {
-		return err
-	}
-	operand.MergeReport(report[:], operand.InvalidReport(c))
-	return r.Memory.Write(c.C.Buffer, c.C.Offset, report[:])
+// finish completes a call's report with the items that the device has not put there.
+func (r *Runner) finish(c *operand.Call, report operand.Report, items ir.Report) error {
+	report.Finish(items)
+	return r.Memory.Write(c.Report.Buffer, c.Report.Offset, report)
 }
 
 // Clear releases the compiled kernels.

@@ -8,6 +8,7 @@ import (
 	"idlemesh/gpu/device/cpu"
 	"idlemesh/gpu/device/internal/custom/ir"
 	"idlemesh/gpu/device/internal/custom/offload"
+	"idlemesh/gpu/device/internal/custom/operand"
 	"idlemesh/gpu/device/internal/custom/trial"
 	"idlemesh/gpu/kernel"
 )
@@ -38,9 +39,9 @@ func (g *fakeGPU) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
 
 type fakeKernel struct{ gpu *fakeGPU }
 
-func (k fakeKernel) Launch(c *kernel.Command, _ []uint64) (time.Duration, error) {
-	defer k.gpu.spoil(c)
-	return 0, k.gpu.Backend.Launch(nil, []kernel.Command{*c})
+func (k fakeKernel) Launch(_ *operand.Call, cmds []kernel.Command) (time.Duration, error) {
+	defer k.gpu.spoil(&cmds[len(cmds)-1])
+	return 0, k.gpu.Backend.Launch(nil, cmds)
 }
 
 func (k fakeKernel) Release() { k.gpu.freed++ }
@@ -48,7 +49,11 @@ func (k fakeKernel) Release() { k.gpu.freed++ }
 func TestRightCompilerPassesEverySpotCheck(t *testing.T) {
 	g := newFakeGPU(t)
 	for seed := range uint64(300) {
-		if _, err := trial.GenerateWild(seed).Run(g); err != nil {
+		c := trial.GenerateLaunch(seed, true)
+		if seed%4 == 0 {
+			c = trial.GenerateWild(seed)
+		}
+		if _, err := c.Run(g); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}

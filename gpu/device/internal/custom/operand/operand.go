@@ -1,6 +1,5 @@
-// Package operand reads and writes the operands B and C of a custom command, for the host and for all back ends. Such a
-// command runs an own kernel (see package ir). B holds the kernel's code and arguments, and C the report of faults and
-// the accumulators.
+// Package operand reads and writes the operands of the commands that run an own kernel, for the host and for all back
+// ends. Package ir has the terms.
 //
 // A Cache is not safe for concurrent use.
 package operand
@@ -13,103 +12,122 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Size returns the number of bytes that Split needs of c's operand B.
-func Size(c *kernel.Command) int { return 8*int(c.Params[kernel.CustomArguments]) + int(c.L) }
+// A Range is some bytes of a buffer.
+type Range struct {
+	Buffer       kernel.Buffer
+	Offset, Size uint64
+}
 
-// Split returns the kernel's module in the contents of c's operand B, and the uniforms of c's items.
-func Split(c *kernel.Command, b []byte) (code []byte, uniforms []uint64) {
-	uniforms = []uint64{
-		ir.RowSize: 4 * uint64(c.N), ir.InputsSize: 4 * uint64(c.K), ir.FuelLimit: uint64(c.Params[kernel.CustomFuel]),
-		ir.Sums: uint64(c.Params[kernel.CustomSums]), ir.Minima: uint64(c.Params[kernel.CustomMinima]),
-		ir.Maxima: uint64(c.Params[kernel.CustomMaxima]),
+func rangeOf(o kernel.Operand, size uint64) Range { return Range{o.Buffer, o.Offset, size} }
+
+// A Call is a decoded Custom, or a Launch with its Arguments.
+type Call struct {
+	First, Items              uint32
+	Rows, Cells, Report, Code Range
+	Inputs                    []Range
+	Signature                 wasm.Signature
+	// Uniforms lacks the arguments of a Custom until TakeArguments has run.
+	Uniforms []uint64
+}
+
+// Decode fills in c from the valid commands of one call, and reuses c's slices.
+func (c *Call) Decode(cmds []kernel.Command) {
+	last := &cmds[len(cmds)-1]
+	params := &last.Params
+	c.First, c.Items = params[kernel.CustomFirstItem], last.M
+	c.Rows = rangeOf(last.Dst, 4*uint64(last.M)*uint64(last.N))
+	c.Signature, c.Inputs = wasm.Signature{}, c.Inputs[:0]
+	c.Uniforms = append(c.Uniforms[:0], []uint64{
+		ir.RowSize: 4 * uint64(last.N), ir.InputsSize: 4 * uint64(last.K), ir.FuelLimit: uint64(params[kernel.CustomFuel]),
+		ir.Sums: uint64(params[kernel.CustomSums]), ir.Minima: uint64(params[kernel.CustomMinima]),
+		ir.Maxima: uint64(params[kernel.CustomMaxima]),
+	}...)
+	if last.Op == kernel.Custom {
+		c.Signature.IsJoined = true
+		c.Inputs = append(c.Inputs, rangeOf(last.A, 4*uint64(last.K)))
+		c.Report = rangeOf(last.C, kernel.ReportSize)
+		c.Cells = Range{last.C.Buffer, last.C.Offset + kernel.ReportSize, 8 * last.Cells()}
+		c.Code = rangeOf(last.B, 8*uint64(params[kernel.CustomArguments])+uint64(last.L))
+		c.Uniforms = append(c.Uniforms, make([]uint64, params[kernel.CustomArguments])...)
+		return
 	}
-	for range c.Params[kernel.CustomArguments] {
-		uniforms, b = append(uniforms, binary.LittleEndian.Uint64(b)), b[8:]
+	c.Report, c.Cells = rangeOf(last.C, kernel.LaunchReportSize), rangeOf(last.A, 8*last.Cells())
+	c.Code = rangeOf(last.B, uint64(last.L))
+	c.Signature.KeepsRows = last.Flags&kernel.KeepRows != 0
+	if size := c.Uniforms[ir.RowSize]; size <= wasm.MaxFixedRow {
+		c.Signature.RowSize = uint16(size)
 	}
-	return b[:c.L], uniforms
+	c.decodeArguments(cmds[:len(cmds)-1], last)
 }
 
-// DecodeReport returns the report at the start of an operand C.
-func DecodeReport(b []byte) ir.Report {
-	return ir.Report{FirstFault: binary.LittleEndian.Uint64(b), MostFuel: binary.LittleEndian.Uint64(b[8:])}
+func (c *Call) decodeArguments(cmds []kernel.Command, launch *kernel.Command) {
+	numbers := make([]uint64, 0, kernel.MaxArguments)
+	for i := range cmds {
+		a := &cmds[i]
+		for j := range int(a.L) {
+			numbers = append(numbers, a.Number(j))
+		}
+		for j, size := range a.InputSizes() {
+			if size > 0 {
+				c.Inputs = append(c.Inputs, rangeOf([...]kernel.Operand{a.A, a.B, a.C}[j], uint64(size)))
+			}
+		}
+	}
+	inputs, page := c.Inputs, uint64(wasm.InputsAddress/kernel.InputPage)
+	for i := range int(launch.Params[kernel.CustomArguments]) {
+		var value uint64
+		switch c.Signature.Kinds[i] = launch.ArgumentKind(i); c.Signature.Kinds[i] {
+		case kernel.NextNumber:
+			value, numbers = numbers[0], numbers[1:]
+		case kernel.NextInput:
+			value, inputs = inputs[0].Size, inputs[1:]
+			c.Signature.Pages[i] = uint8(page)
+			page += kernel.PagesOf(value)
+		}
+		c.Uniforms = append(c.Uniforms, value)
+	}
 }
 
-// MergeReport adds a report to that at the start of an operand C.
-func MergeReport(b []byte, r ir.Report) {
-	r.Merge(DecodeReport(b))
-	binary.LittleEndian.PutUint64(b, r.FirstFault)
-	binary.LittleEndian.PutUint64(b[8:], r.MostFuel)
+// TakeArguments returns the kernel's module in the contents of c.Code. A Custom has its arguments there too.
+func (c *Call) TakeArguments(contents []byte) (code []byte) {
+	for i := ir.FirstArgument; c.Signature.IsJoined && i < len(c.Uniforms); i++ {
+		c.Uniforms[i], contents = binary.LittleEndian.Uint64(contents), contents[8:]
+	}
+	return contents
 }
 
-// InvalidReport returns the report of a command for which Cache.Get has no kernel.
-func InvalidReport(c *kernel.Command) (r ir.Report) {
-	r.AddFault(c.Params[kernel.CustomFirstItem], ir.FaultAt(ir.Invalid, 0))
+// InvalidReport returns the report of a call for which Cache.Get has no kernel.
+func (c *Call) InvalidReport() (r ir.Report) {
+	r.AddFault(c.First, ir.FaultAt(ir.Invalid, 0))
 	return r
 }
 
-// These limits bound a Cache. Its size counts the instructions and the bytes of the kernels.
-const (
-	maxCached    = 256
-	maxCacheSize = 4 << 20
-)
+// A Report is the contents of Call.Report. That of a Custom ends after the second word.
+type Report []byte
 
-// A Cache holds a back end's compiled kernels. A device serves one tenant, so no one can time another's compilations.
-type Cache[K any] struct {
-	// Compile translates a program for the back end. It is required.
-	Compile func(*ir.Program) (K, error)
-	// Release frees a kernel that Get has returned earlier. It may be nil.
-	Release func(K)
-
-	entries map[string]entry[K]
-	size    int
+func (r Report) word(i int) uint64 {
+	if len(r) <= 8*i {
+		return 0
+	}
+	return binary.LittleEndian.Uint64(r[8*i:])
 }
 
-type entry[K any] struct {
-	kernel    K
-	arguments int // -1 if the module is no kernel
+// Items returns what the report says about items.
+func (r Report) Items() ir.Report {
+	return ir.Report{FirstFault: r.word(0), MostFuel: r.word(1), Fuel: r.word(2)}
 }
 
-// Get returns the compiled form of a module. The result valid is false unless the module is a kernel that takes these
-// uniforms. Any error comes from Compile.
-func (c *Cache[K]) Get(code []byte, uniforms []uint64) (k K, valid bool, err error) {
-	e, ok := c.entries[string(code)]
-	if !ok {
-		if len(c.entries) >= maxCached || c.size > maxCacheSize {
-			c.Clear()
-		}
-		if e, err = c.add(code); err != nil {
-			return k, false, err
-		}
-	}
-	return e.kernel, e.arguments == len(uniforms)-ir.FirstArgument, nil
-}
+// Launches returns the number of Launch commands that have run.
+func (r Report) Launches() uint64 { return r.word(3) }
 
-// add compiles a module and caches the result. A module that is not a valid kernel is cached too, so that it is checked
-// only once.
-func (c *Cache[K]) add(code []byte) (e entry[K], err error) {
-	const instructionSize = 8 // roughly the bytes of machine code for one instruction
-	e.arguments = -1
-	if program, refusal := wasm.Compile(code); refusal == nil {
-		if e.kernel, err = c.Compile(program); err != nil {
-			return e, err
-		}
-		e.arguments = len(program.Arguments)
-		c.size += instructionSize*len(program.Code) + len(program.Constants)
-	}
-	if c.entries == nil {
-		c.entries = map[string]entry[K]{}
-	}
-	c.entries[string(code)] = e
-	c.size += len(code)
-	return e, nil
-}
+// Cancels reports whether a fault of an earlier Launch keeps the next one from running.
+func (r Report) Cancels() bool { return len(r) == kernel.LaunchReportSize && r.word(0) != 0 }
 
-// Clear releases all kernels.
-func (c *Cache[K]) Clear() {
-	for _, e := range c.entries {
-		if e.arguments >= 0 && c.Release != nil {
-			c.Release(e.kernel)
-		}
+// Finish counts a call, and adds those of its items that the report lacks.
+func (r Report) Finish(items ir.Report) {
+	items.Merge(r.Items())
+	words := [...]uint64{items.FirstFault, items.MostFuel, items.Fuel, r.Launches() + 1}
+	for i := range len(r) / 8 {
+		binary.LittleEndian.PutUint64(r[8*i:], words[i])
 	}
-	c.entries, c.size = nil, 0
 }

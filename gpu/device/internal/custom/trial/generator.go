@@ -25,6 +25,8 @@ const (
 	reach     = 32
 	frameSize = 2 * reach
 	helpers   = 2
+	stash     = wasm.StackAddress + (1+helpers)*frameSize
+	stashSize = 8
 )
 
 // A generator writes one random kernel.
@@ -38,6 +40,8 @@ type generator struct {
 	// In a regular kernel, all items mostly take the same jumps and use the same words of the stack, and none accumulates.
 	// A CPU can then run them in lockstep.
 	isRegular bool
+	// With windows, rowLocal holds the address of the first input, and the top of the stack that of the second.
+	hasWindows bool
 
 	index     int    // of the current function
 	variables int    // in each function; a multiple of 4, with the types in turn
@@ -46,20 +50,27 @@ type generator struct {
 }
 
 // Generate returns a random kernel that stays within its windows and its fuel, so any Wasm runtime has its results.
-func Generate(seed uint64) Case { return generate(seed, false) }
+func Generate(seed uint64) Case { return generate(seed, false, false) }
 
 // GenerateWild returns a random kernel whose items, unlike those from Generate, also run into every kind of fault.
-func GenerateWild(seed uint64) Case { return generate(seed, true) }
+func GenerateWild(seed uint64) Case { return generate(seed, true, false) }
+
+// GenerateLaunch returns a random kernel with two inputs, whose addresses take every kind of path. Half of them keep
+// their rows.
+func GenerateLaunch(seed uint64, isWild bool) Case { return generate(seed, isWild, true) }
 
 // IsRegular reports whether the kernels of a seed are made so that their items can run in lockstep.
 func IsRegular(seed uint64) bool { return seed%3 == 2 }
 
 // generate returns the random kernel and arguments for a seed. If isWild is set, the kernel may fault.
-func generate(seed uint64, isWild bool) Case {
-	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), numerics: numerics(), isWild: isWild}
+func generate(seed uint64, isWild, hasWindows bool) Case {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), numerics: numerics(), isWild: isWild, hasWindows: hasWindows}
 	g.isRegular = IsRegular(seed)
 	g.variables = 4 << g.IntN(4) // The most are more than a CPU has registers.
 	g.module = Module{Functions: make([]*Function, 1+helpers), StackSize: (1 + helpers) * frameSize}
+	if hasWindows {
+		g.module.StackSize += stashSize
+	}
 	g.module.Constants = g.bytes(2 * reach)
 	for g.index = helpers; g.index >= 0; g.index-- {
 		g.function()
@@ -68,7 +79,7 @@ func generate(seed uint64, isWild bool) Case {
 		Code: g.module.Encode(), Inputs: append(edgeTable(), g.bytes(2*reach)...), First: g.Uint32N(1 << 31), Items: 40,
 		RowSize: uint32(2*reach + 8*g.variables + 4), Fuel: 1 << 24,
 	}
-	for _, t := range g.Params[2:] {
+	for _, t := range g.Params[2:frameLocal] {
 		bits := g.edge(t)
 		if t == ir.F32 && math.IsNaN(t.Float(bits)) { // Another runtime's API may pass it as a float64, which quiets it.
 			bits |= ir.CanonicalNaN(t)
@@ -77,6 +88,9 @@ func generate(seed uint64, isWild bool) Case {
 	}
 	if isWild {
 		c.Fuel = 1 + g.Uint32N(1<<14)
+	}
+	if hasWindows {
+		c.Second, c.KeepsRows, c.Items = g.bytes(2*reach+g.IntN(4)), g.oneIn(2), 1+g.Uint32N(100)
 	}
 	return c
 }
@@ -105,6 +119,9 @@ func (g *generator) function() {
 	g.Function = &Function{Params: []ir.Type{ir.I32, ir.I32, ir.F64, ir.F32, ir.I64, ir.I32}}
 	g.module.Functions[g.index] = g.Function
 	g.Locals = slices.Repeat([]ir.Type{ir.I32}, 1+maxLoops)
+	if g.hasWindows && g.index == 0 {
+		g.takeInputs()
+	}
 	g.Op(GlobalGet, 0).I32(frameSize).Op(I32Sub).Op(LocalTee, frameLocal).Op(GlobalSet, 0)
 	for i := range g.variables {
 		t := typeOfVariable(i)
@@ -112,7 +129,8 @@ func (g *generator) function() {
 		if i < 4 {
 			g.Op(LocalGet, uint32(2+i))
 		} else {
-			g.Op(LocalGet, itemLocal).I32(g.Uint32N(4)).Op(I32ShrU).I32(g.Uint32()).Op(I32Add).loadEdge(t)
+			g.Op(LocalGet, itemLocal).I32(g.Uint32N(4)).Op(I32ShrU).I32(g.Uint32()).Op(I32Add)
+			g.anyEdge(t)
 		}
 		g.Op(LocalSet, uint32(firstVariable+i))
 	}
@@ -124,7 +142,55 @@ func (g *generator) function() {
 		return
 	}
 	for i := range g.variables {
-		g.Op(LocalGet, rowLocal).Op(LocalGet, uint32(firstVariable+i)).Store(typeOfVariable(i), uint32(2*reach+8*i))
+		g.row().Op(LocalGet, uint32(firstVariable+i)).Store(typeOfVariable(i), uint32(2*reach+8*i))
+	}
+}
+
+// takeInputs makes the entry's first two locals the parameters of the inputs, and moves those to their places.
+func (g *generator) takeInputs() {
+	g.Params, g.Locals = append(g.Params, ir.I32, ir.I32), g.Locals[2:]
+	g.Op(LocalGet, frameLocal).Op(LocalSet, rowLocal)
+	g.I32(0).Op(LocalGet, firstCounter).Store(ir.I32, stash)
+	g.I32(0).Op(LocalSet, firstCounter).I32(stash).Op(GlobalSet, 0)
+}
+
+func (g *generator) row() *Function {
+	if g.hasWindows {
+		return g.I32(wasm.RowAddress)
+	}
+	return g.Op(LocalGet, rowLocal)
+}
+
+// anyEdge replaces the number on the stack with an edge value. With windows, it has the form of Go's accesses.
+func (g *generator) anyEdge(t ir.Type) {
+	if !g.hasWindows {
+		g.loadEdge(t)
+		return
+	}
+	g.I32(edgeCount-1).Op(I32And).I32(3).Op(I32Shl).Op(LocalGet, rowLocal).I32(wasm.InputsAddress).Op(I32Sub).Op(I32Add)
+	g.Load(t, wasm.InputsAddress+uint32(t-ir.F64)*8*edgeCount)
+}
+
+// input writes the address of one of the inputs: the argument itself, one from memory, one of both, or the first by way
+// of its distance to the second.
+func (g *generator) input() {
+	first := func() { g.Op(LocalGet, rowLocal).I32(4 * 8 * edgeCount).Op(I32Add) }
+	second := func() { g.I32(0).Load(ir.I32, stash) }
+	switch g.IntN(6) {
+	case 0:
+		second()
+	case 1:
+		first()
+		second()
+		g.condition(1)
+		g.Op(Select)
+	case 2:
+		second()
+		first()
+		second()
+		g.Op(I32Sub).Op(I32Add)
+	default:
+		first()
 	}
 }
 
@@ -360,10 +426,12 @@ func (g *generator) address(windows int, alignment uint32, hasOffset, isWord boo
 		offset = alignment * g.Uint32N(3)
 	}
 	switch {
+	case window == 2 && g.hasWindows:
+		g.input()
 	case hasOffset && (g.isRegular || g.oneIn(3)):
 		return start + offset
 	case window == 0:
-		g.Op(LocalGet, rowLocal)
+		g.row()
 	case window == 1:
 		g.Op(LocalGet, frameLocal)
 	default:

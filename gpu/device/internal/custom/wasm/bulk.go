@@ -20,11 +20,20 @@ func (c *compiler) repeat(end ir.Reg, step uint32, body func(position ir.Reg)) {
 	c.Place(done)
 }
 
-// clearWindows zeroes the row and the stack, so that an item cannot see what another has left there.
+// clearWindows zeroes the stack and any row that is not kept, so that an item cannot see what another has left there.
 func (c *compiler) clearWindows() {
-	c.repeat(c.uniform(ir.RowSize), 4, func(position ir.Reg) {
+	clearWord := func(position ir.Reg) {
 		c.Emit(ir.Instr{Op: ir.Store, Window: ir.Row, Size: 4, A: position, B: c.Const(ir.I32, 0)})
-	})
+	}
+	switch size, isConst := c.ConstValue(c.sizeOf(ir.Row)); {
+	case c.signature.KeepsRows:
+	case isConst:
+		for position := uint64(0); position < size; position += 4 {
+			clearWord(c.Const(ir.I32, position))
+		}
+	default:
+		c.repeat(c.sizeOf(ir.Row), 4, clearWord)
+	}
 	c.repeat(c.Const(ir.I32, uint64(c.program.StackSize)), 8, func(position ir.Reg) {
 		c.Emit(ir.Instr{Op: ir.Store, Window: ir.Stack, Size: 8, A: position, B: c.Const(ir.I64, 0)})
 	})

@@ -4,7 +4,7 @@
 // memory are bounded whatever the module's bytes. The functions are safe for concurrent use.
 //
 // Which modules are refused, the faults and their sites, and the fuel are all visible in a command's report. They are
-// part of version 8 of the kernel table, and must not change.
+// part of the kernel table, and must not change.
 //
 // # Terms
 //
@@ -55,6 +55,10 @@ type compiler struct {
 	module  *module
 	program *ir.Program
 
+	signature Signature
+	inputs    []input
+	origins   map[int]origin // of the addresses, by access.key; nil while they are being found
+
 	stack  []ir.Reg // the operands
 	blocks []*block // the open blocks of all open calls
 	call   *call
@@ -76,12 +80,20 @@ type call struct {
 	site   int      // the site of the call instruction, or -1
 }
 
-// Compile returns the program of a kernel. Its error is an *Error.
-func Compile(code []byte) (*ir.Program, error) {
-	c := &compiler{program: new(ir.Program), site: -1}
+// Compile returns the program of a kernel for a custom command. Its error is an *Error.
+func Compile(code []byte) (*ir.Program, error) { return CompileFor(code, Signature{IsJoined: true}) }
+
+// CompileFor returns the program of a kernel for the commands with a signature. Its error is an *Error.
+func CompileFor(code []byte, s Signature) (*ir.Program, error) {
+	c := &compiler{program: new(ir.Program), site: -1, signature: s}
 	refusal := catch(func() {
 		c.module = readModule(code)
 		c.compileEntry()
+		if !s.IsJoined {
+			origins := findOrigins(c.program, c.inputs)
+			c = &compiler{module: c.module, program: new(ir.Program), site: -1, signature: s, origins: origins}
+			c.compileEntry()
+		}
 	})
 	if refusal == nil {
 		return c.program, nil
@@ -112,18 +124,18 @@ func (c *compiler) compileEntry() {
 		refuse(entry.source.at, "it has more than %d arguments; put some into an input", kernel.MaxArguments)
 	}
 	p.Name, p.Arguments, p.Constants, p.StackSize = m.name, params[2:], m.constants, (m.stackSize+7)&^7
+	p.KeepsRows, p.IsJoined = c.signature.KeepsRows, c.signature.IsJoined
 	c.Builder = ir.NewBuilder(p)
 	c.fuel = c.NewVariable(ir.I32)
 	c.Emit(ir.Instr{Op: ir.Move, Dst: c.fuel, A: c.uniform(ir.FuelLimit)})
 	c.clearWindows()
 	c.push(c.Compute(ir.I32, ir.Instr{Op: ir.Item}), c.Const(ir.I32, RowAddress))
-	for i, t := range p.Arguments {
-		c.push(c.Compute(t, ir.Instr{Op: ir.Uniform, Imm: uint32(ir.FirstArgument + i)}))
-	}
+	c.pushArguments()
 	c.inline(entry, c.Const(ir.I32, uint64(StackAddress+m.stackSize)))
 	c.site = len(p.Sites) - 1
 	c.checkFuel()
 	c.Emit(ir.Instr{Op: ir.Return, A: c.fuel})
+	p.MostFuel += uint64(p.StackSize / stackBytesPerFuel)
 	c.Finish()
 }
 
@@ -178,6 +190,7 @@ func (c *compiler) compileInstruction(pc int) {
 	}
 	c.spend(1)
 	c.unpaid += fuelOf(in.op)
+	c.program.MostFuel += mostFuelOf(in.op)
 	switch op := in.op; {
 	case op <= opReturn:
 		c.compileControl(pc)
@@ -231,6 +244,7 @@ func (c *compiler) accumulate(list uint32) {
 	value := c.pop(ir.I64)
 	cell := c.pop(ir.I32)
 	c.unpaid += accumulateFuel - fuelOf(opCall)
+	c.program.MostFuel += accumulateFuel
 	c.faultIf(ir.Cond{Test: ir.LessU, X: cell, Y: c.uniform(list)}.Not(), ir.BadCell)
 	for earlier := uint32(ir.Sums); earlier < list; earlier++ {
 		cell = c.Apply(ir.Add, cell, c.uniform(earlier))

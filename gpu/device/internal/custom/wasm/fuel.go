@@ -1,6 +1,9 @@
 package wasm
 
-import "idlemesh/gpu/device/internal/custom/ir"
+import (
+	"idlemesh/gpu/device/internal/custom/ir"
+	"idlemesh/gpu/kernel"
+)
 
 // These constants give the fuel that instructions use. They must match the table in docs/reference/kernel-format.md.
 const (
@@ -29,6 +32,14 @@ func fuelOf(op uint32) uint64 {
 		}
 	}
 	return 1
+}
+
+// mostFuelOf returns an upper bound of the fuel that an item uses on account of an instruction.
+func mostFuelOf(op uint32) uint64 {
+	if op == opLoop || op == opMemoryCopy || op == opMemoryFill {
+		return kernel.MaxItemFuel + 1
+	}
+	return fuelOf(op)
 }
 
 func arithmeticFuel(op ir.Op, t ir.Type) uint64 {

@@ -17,6 +17,14 @@ type access struct {
 	alignment      uint32 // at most 4, because operands of commands have no more
 }
 
+// key tells an access from all others of a kernel, apart from the units of one bulk instruction.
+func (c *compiler) key(a access) int {
+	if a.value != 0 {
+		return 2*c.site + 1
+	}
+	return 2 * c.site
+}
+
 func (a *access) fault() ir.FaultKind {
 	if a.value != 0 {
 		return ir.BadWrite
@@ -56,18 +64,25 @@ func (c *compiler) compileAccess(in *instruction) {
 func (c *compiler) access(a access) ir.Reg {
 	low := c.With(ir.Add, a.address, uint64(a.offset&(a.alignment-1)))
 	c.faultIf(c.NonZero(c.With(ir.And, low, uint64(a.alignment-1))), ir.Misaligned)
-	if a.offset >= StackAddress {
+	address, isConst := c.ConstValue(a.address)
+	isConst = isConst && address+uint64(a.offset) <= math.MaxUint32
+	if a.offset >= StackAddress && c.isOneWindow(a.offset) {
 		w := windowAt(a.offset)
 		return c.accessWithin(w, a, a.address, a.offset-c.startOf(w))
 	}
-	if address, isConst := c.ConstValue(a.address); isConst && address+uint64(a.offset) <= math.MaxUint32 {
-		w := windowAt(uint32(address) + a.offset)
+	if address := uint32(address) + a.offset; isConst && a.offset < StackAddress && c.isOneWindow(address) {
+		w := windowAt(address)
 		return c.accessWithin(w, a, c.position(w, a), 0)
 	}
 	return c.accessAnywhere(a)
 }
 
-// windowAt returns the only window that can hold an address.
+// isOneWindow reports whether an address tells which window must hold it.
+func (c *compiler) isOneWindow(address uint32) bool {
+	return c.signature.IsJoined || address < InputsAddress
+}
+
+// windowAt returns the first window that can hold an address.
 func windowAt(address uint32) ir.Window {
 	switch {
 	case address >= InputsAddress:
@@ -81,7 +96,10 @@ func windowAt(address uint32) ir.Window {
 }
 
 func (c *compiler) startOf(w ir.Window) uint32 {
-	return [...]uint32{c.module.firstConstant, StackAddress, RowAddress, InputsAddress}[w]
+	if w >= ir.Inputs {
+		return c.inputs[w-ir.Inputs].start
+	}
+	return [...]uint32{c.module.firstConstant, StackAddress, RowAddress}[w]
 }
 
 func (c *compiler) sizeOf(w ir.Window) ir.Reg {
@@ -91,9 +109,12 @@ func (c *compiler) sizeOf(w ir.Window) ir.Reg {
 	case ir.Stack:
 		return c.Const(ir.I32, uint64(c.module.stackSize))
 	case ir.Row:
+		if c.signature.RowSize > 0 {
+			return c.Const(ir.I32, uint64(c.signature.RowSize))
+		}
 		return c.uniform(ir.RowSize)
 	}
-	return c.uniform(ir.InputsSize)
+	return c.uniform(c.inputs[w-ir.Inputs].size)
 }
 
 // position returns the distance of an access from a window's start. It wraps to a large number below that start.
@@ -125,8 +146,20 @@ func (c *compiler) accessWithin(w ir.Window, a access, position ir.Reg, offset u
 
 // accessAnywhere emits an access whose window is not known at compile time. The code tests one window after the other.
 func (c *compiler) accessAnywhere(a access) ir.Reg {
-	result, done := c.NewVariable(a.t), c.NewLabel()
+	if c.isFindingOrigins() {
+		return c.probe(a)
+	}
 	windows := c.candidates(a)
+	switch {
+	case c.signature.IsJoined:
+	case len(windows) == 0:
+		c.faultIf(ir.Cond{}, a.fault())
+		return c.Const(a.t, 0)
+	case len(windows) == 1 && windows[0] != ir.Constants:
+		return c.accessWithin(windows[0], a, c.position(windows[0], a), 0)
+	}
+	c.spend(len(windows))
+	result, done := c.NewVariable(a.t), c.NewLabel()
 	for i, w := range windows {
 		position, next := c.position(w, a), c.NewLabel()
 		isInside := c.fits(w, position, a.size)
@@ -153,7 +186,7 @@ func (c *compiler) accessAnywhere(a access) ir.Reg {
 
 // candidates returns the windows that could hold an access, with the likeliest first.
 func (c *compiler) candidates(a access) (windows []ir.Window) {
-	for _, w := range []ir.Window{ir.Inputs, ir.Stack, ir.Row, ir.Constants} {
+	for _, w := range c.windowsOf(a) {
 		size, isConst := c.ConstValue(c.sizeOf(w))
 		if (a.value == 0 || isWritable(w)) && (!isConst || size >= uint64(a.size)) {
 			windows = append(windows, w)
