@@ -8,6 +8,10 @@ import "slices"
 // Only a variable from NewVariable is assigned more than once. Such a variable stands for a phi node: it must not be
 // assigned while a value that was computed from it can still be used.
 type Builder struct {
+	// KeepsInPlace stops the builder from moving arithmetic to the start of the program, where its result would need a
+	// register for longer.
+	KeepsInPlace bool
+
 	program  *Program
 	prologue []Instr // runs before the program's code, so that its results are available everywhere
 	facts    []facts // for each register
@@ -76,6 +80,12 @@ func (b *Builder) ConstValue(r Reg) (bits uint64, ok bool) {
 // Definition returns the instruction that computes r. It is zero for a variable and for a constant.
 func (b *Builder) Definition(r Reg) Instr { return b.facts[r].definition }
 
+// LowZeros returns the number of low bits that are known to be zero in the integer r.
+func (b *Builder) LowZeros(r Reg) int { return b.facts[r].lowZeros }
+
+// AssumeLowZeros promises that some low bits are zero in every value of a variable.
+func (b *Builder) AssumeLowZeros(variable Reg, n int) { b.facts[variable].lowZeros = n }
+
 // Emit appends an instruction as it is.
 func (b *Builder) Emit(in Instr) { b.program.Code = append(b.program.Code, in) }
 
@@ -116,7 +126,7 @@ func (b *Builder) canHoist(in *Instr) bool {
 				return false
 			}
 		}
-		return len(b.prologue) < maxPrologue
+		return len(b.prologue) < maxPrologue && !b.KeepsInPlace
 	}
 	return false
 }
@@ -269,8 +279,17 @@ func (b *Builder) Assign(variables, values []Reg) {
 	}
 }
 
+// Retract removes the instruction at a position of the code, which must have no result.
+func (b *Builder) Retract(position int) { b.program.Code[position] = Instr{} }
+
 // Finish completes the program, whose code must end with a Return.
 func (b *Builder) Finish() {
+	b.Assemble()
+	b.program.canonicalizeNaNs()
+}
+
+// Assemble is like Finish, for code that already makes its NaNs canonical.
+func (b *Builder) Assemble() {
 	code := slices.Clone(b.prologue)
 	for i, in := range b.program.Code {
 		if in.Op == 0 {
@@ -281,6 +300,5 @@ func (b *Builder) Finish() {
 	}
 	b.program.Code = code
 	b.program.removeUnreachableCode()
-	b.program.removeDeadCode()
-	b.program.canonicalizeNaNs()
+	b.program.RemoveDeadCode()
 }

@@ -163,6 +163,7 @@ type Instr struct {
 	Op        Op
 	Window    Window
 	Size      uint8
+	Lane      uint8 // only for the vectors of package spmd
 	Dst, A, B Reg
 	Cond      Cond
 	Imm       uint32

@@ -58,8 +58,8 @@ func (p *Program) removeUnreachableCode() {
 	p.Code = code
 }
 
-// removeDeadCode deletes the instructions whose results nothing needs.
-func (p *Program) removeDeadCode() {
+// RemoveDeadCode deletes the instructions whose results nothing needs.
+func (p *Program) RemoveDeadCode() {
 	isNeeded, needs := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
 	isNeeded[0] = true // An instruction without a result has an effect.
 	for i := range p.Code {
@@ -146,23 +146,4 @@ func (p *Program) copyOf(in *Instr) Reg {
 		return in.Dst
 	}
 	return 0
-}
-
-// Varying reports for each register whether it can differ between items that have taken the same jumps. It counts every
-// float variable as such, because a CPU keeps floats in vector registers anyway.
-func (p *Program) Varying() []bool {
-	isVarying, readBy := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
-	for i := range p.Code {
-		in := &p.Code[i]
-		if in.Dst == 0 {
-			continue
-		}
-		isOwn := in.Op == Item || in.Op == Load && (in.Window == Row || in.Window == Stack)
-		isVarying[in.Dst] = isVarying[in.Dst] || isOwn || p.TypeOf(in.Dst).IsFloat()
-		for _, r := range in.Sources() {
-			readBy[*r] = append(readBy[*r], in.Dst)
-		}
-	}
-	readBy.spread(isVarying)
-	return isVarying
 }

@@ -8,134 +8,140 @@ import (
 	"idlemesh/gpu/device/internal/custom/ir"
 )
 
-// An interval is a variable's live range. Instruction i reads at position 2i, and writes at 2i+1, so a result can take
-// the register of an operand that dies there.
-type interval struct {
-	start, end int
-	uses       float64  // weighted by the depth of loops
-	partners   []ir.Reg // The code is shorter if the variable shares a register with one of these.
-}
-
-// priority returns how much a variable deserves a register, as LLVM's spill weight does. It is highest for one that is
-// used often in a short stretch of code.
-func (v *interval) priority() float64 {
-	const shortStretch = 50
-	return v.uses / float64(v.end-v.start+shortStretch)
-}
-
-// findIntervals returns the interval of each register. It is zero for constants and for unused registers.
-func findIntervals(p *ir.Program) []interval {
-	const loopWeight, maxWeightedDepth = 8, 8
-	intervals, ends := make([]interval, len(p.Registers)), loopEnds(p)
-	var loops []int // the positions of the open loops, outermost first
-	note := func(r ir.Reg, position int) {
-		if r == 0 || p.Registers[r].IsConst {
-			return
-		}
-		v := &intervals[r]
-		if v.uses == 0 {
-			v.start = position
-		}
-		v.end = max(v.end, position)
-		v.uses += math.Pow(loopWeight, float64(min(len(loops), maxWeightedDepth)))
-		// A value that comes from outside a loop must outlast all its iterations.
-		if outermost, _ := slices.BinarySearch(loops, v.start); outermost < len(loops) {
-			v.end = max(v.end, ends[loops[outermost]])
-		}
-	}
-	for i := range p.Code {
-		in := &p.Code[i]
-		switch in.Op {
-		case ir.Loop:
-			loops = append(loops, 2*i)
-		case ir.EndLoop:
-			loops = loops[:len(loops)-1]
-		}
-		for _, r := range in.Sources() {
-			note(*r, 2*i)
-		}
-		note(in.Dst, 2*i+1)
-		if in.Dst != 0 && in.A != 0 && p.TypeOf(in.Dst) == p.TypeOf(in.A) {
-			intervals[in.Dst].partners = append(intervals[in.Dst].partners, in.A)
-			intervals[in.A].partners = append(intervals[in.A].partners, in.Dst)
-		}
-	}
-	return intervals
-}
-
-// loopEnds maps the position of each loop's start to that of its end.
-func loopEnds(p *ir.Program) map[int]int {
-	ends := map[int]int{}
-	var open []int
-	for i, in := range p.Code {
-		switch in.Op {
-		case ir.Loop:
-			open = append(open, 2*i)
-		case ir.EndLoop:
-			ends[open[len(open)-1]], open = 2*i, open[:len(open)-1]
-		}
-	}
-	return ends
-}
-
-// An occupancy has a bit for each position at which a register is taken.
-type occupancy []uint64
-
-// mask returns the bits of one word that an interval covers.
-func (v *interval) mask(word int) uint64 {
-	low, high := max(v.start-64*word, 0), min(v.end-64*word, 63)
-	return math.MaxUint64 << low & (math.MaxUint64 >> (63 - high))
-}
-
-// claim takes the positions of an interval if all are free.
-func (o occupancy) claim(v *interval) bool {
-	for word := v.start / 64; word <= v.end/64; word++ {
-		if o[word]&v.mask(word) != 0 {
-			return false
-		}
-	}
-	for word := v.start / 64; word <= v.end/64; word++ {
-		o[word] |= v.mask(word)
-	}
-	return true
-}
-
-// allocate gives variables a register for their whole interval, in the order of their priority. The others are spilled.
-func allocate(p *ir.Program, general, vector []register, isVector []bool) map[ir.Reg]register {
+// allocate gives variables a register for their whole live range, in the order of their priority. The others are
+// spilled. It changes the code of p, where it merges variables.
+func allocate(p *ir.Program, general, vector []register, isVector func(ir.Reg) bool) map[ir.Reg]register {
 	var taken [2][32]occupancy
 	for i := range 2 * 32 {
 		taken[i/32][i%32] = make(occupancy, 2*len(p.Code)/64+1)
 	}
-	intervals := findIntervals(p)
-	var order []ir.Reg
-	for r := range intervals {
-		if intervals[r].uses > 0 {
-			order = append(order, ir.Reg(r))
+	ranges := findLiveRanges(p)
+	coalesce(p, ranges)
+	// The code is shorter if a result shares a register with its first operand.
+	partners := make([][]ir.Reg, len(p.Registers))
+	for _, in := range p.Code {
+		if in.Dst != 0 && in.A != 0 && isVector(in.Dst) == isVector(in.A) {
+			partners[in.Dst], partners[in.A] = append(partners[in.Dst], in.A), append(partners[in.A], in.Dst)
 		}
 	}
-	slices.SortStableFunc(order, func(a, b ir.Reg) int {
-		return cmp.Compare(intervals[b].priority(), intervals[a].priority())
-	})
+	p.Code = slices.DeleteFunc(p.Code, func(in ir.Instr) bool { return in.Op == ir.Move && in.Dst == in.A })
 	assigned := map[ir.Reg]register{}
-	for _, r := range order {
-		v := &intervals[r]
-		var choices []register
-		for _, partner := range v.partners {
-			if choice, ok := assigned[partner]; ok && isVector[partner] == isVector[r] && !slices.Contains(choices, choice) {
+	var choices []register
+	for _, r := range byPriority(ranges) {
+		choices = choices[:0]
+		for _, partner := range partners[r] {
+			if choice, ok := assigned[partner]; ok && !slices.Contains(choices, choice) {
 				choices = append(choices, choice)
 			}
 		}
-		if isVector[r] {
-			choices = append(choices, vector...)
-		} else {
-			choices = append(choices, general...)
-		}
+		choices = append(choices, [...][]register{general, vector}[bit(isVector(r))]...)
 		for _, choice := range choices {
-			if taken[bit(isVector[r])][choice].claim(v) {
+			if taken[bit(isVector(r))][choice].claim(ranges[r].segments) {
 				assigned[r] = choice
 				break
 			}
 		}
 	}
 	return assigned
+}
+
+// byPriority returns the variables in the order in which they deserve a register, as LLVM's spill weight does. First
+// come those that are used often in a short stretch of code.
+func byPriority(ranges []liveRange) (order []ir.Reg) {
+	const shortStretch = 50
+	priorities := make([]float64, len(ranges))
+	for r, v := range ranges {
+		length := shortStretch
+		for _, s := range v.segments {
+			length += s.end - s.start
+		}
+		priorities[r] = v.uses / float64(length)
+		if len(v.segments) > 0 {
+			order = append(order, ir.Reg(r))
+		}
+	}
+	slices.SortFunc(order, func(a, b ir.Reg) int { return cmp.Or(cmp.Compare(priorities[b], priorities[a]), int(a-b)) })
+	return order
+}
+
+// coalesce merges the two variables of a Move wherever they can share a register, starting in the innermost loops. The
+// Move then copies a variable to itself.
+func coalesce(p *ir.Program, ranges []liveRange) {
+	type move struct {
+		to, from ir.Reg
+		depth    int
+	}
+	var moves []move
+	depth := 0
+	for _, in := range p.Code {
+		depth += int(bit(in.Op == ir.Loop)) - int(bit(in.Op == ir.EndLoop))
+		if in.Op == ir.Move && p.Registers[in.Dst] == p.Registers[in.A] {
+			moves = append(moves, move{in.Dst, in.A, depth})
+		}
+	}
+	slices.SortStableFunc(moves, func(a, b move) int { return b.depth - a.depth })
+	mergedInto := make([]ir.Reg, len(ranges))
+	find := func(r ir.Reg) ir.Reg {
+		for mergedInto[r] != 0 {
+			r = mergedInto[r]
+		}
+		return r
+	}
+	for _, m := range moves {
+		to, from := find(m.to), find(m.from)
+		if to != from && canMerge(ranges[to].segments, ranges[from].segments) {
+			ranges[to] = liveRange{append(ranges[to].segments, ranges[from].segments...), ranges[to].uses + ranges[from].uses}
+			ranges[from], mergedInto[from] = liveRange{}, to
+		}
+	}
+	for i := range p.Code {
+		in := &p.Code[i]
+		in.Dst = find(in.Dst)
+		for _, r := range in.Sources() {
+			*r = find(*r)
+		}
+	}
+}
+
+// canMerge reports whether two live ranges have the same value wherever they overlap.
+func canMerge(first, second []segment) bool {
+	const maxSegments = 64 // This bounds the time.
+	if len(first)+len(second) > maxSegments {
+		return false
+	}
+	for _, a := range first {
+		for _, b := range second {
+			isSame := a.copyOf == b.owner || b.copyOf == a.owner || a.copyOf != 0 && a.copyOf == b.copyOf
+			if a.start <= b.end && b.start <= a.end && !isSame {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// An occupancy has a bit for each position at which a register is taken.
+type occupancy []uint64
+
+// mask returns the bits of one word that a segment covers.
+func (s segment) mask(word int) uint64 {
+	low, high := max(s.start-64*word, 0), min(s.end-64*word, 63)
+	return math.MaxUint64 << low & (math.MaxUint64 >> (63 - high))
+}
+
+// claim takes the positions of some segments if all are free.
+func (o occupancy) claim(segments []segment) bool {
+	for _, s := range segments {
+		for word := s.start / 64; word <= s.end/64; word++ {
+			if o[word]&s.mask(word) != 0 {
+				return false
+			}
+		}
+	}
+	for _, s := range segments {
+		for word := s.start / 64; word <= s.end/64; word++ {
+			o[word] |= s.mask(word)
+		}
+	}
+	return true
 }

@@ -7,8 +7,7 @@ const (
 	rax      register = 0
 	rcx      register = 1
 	rdx      register = 2
-	frameReg register = 7  // RDI
-	xmmC     register = 13 // only in lockstep
+	frameReg register = 7 // RDI
 	xmmA     register = 14
 	xmmB     register = 15
 

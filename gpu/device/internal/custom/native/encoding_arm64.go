@@ -69,6 +69,7 @@ const (
 	opStoreAtIndex  opcode = 0x38206800
 	loads           opcode = 1 << 22 // These bits turn a store into a load, or into its float form.
 	movesFloat      opcode = 1 << 26
+	wholeVector            = movesFloat | 1<<23
 
 	opFloatMul     opcode = 0x1e200800
 	opFloatDiv     opcode = 0x1e201800
@@ -121,9 +122,13 @@ func (a *assembler) loadImm(r register, value uint32) {
 }
 
 // transfer emits a load or a store of r at base + offset. The top two bits of kind hold log2 of the size, and the bits
-// loads and movesFloat select the direction and the register file.
+// loads and movesFloat select the direction and the register file. The kind wholeVector has no size.
 func (a *assembler) transfer(kind opcode, r, base register, offset uint32) {
-	if scale := kind >> 30; offset&(1<<scale-1) == 0 && offset>>scale <= maxImm {
+	scale := kind >> 30
+	if kind&wholeVector == wholeVector {
+		scale = 4
+	}
+	if offset&(1<<scale-1) == 0 && offset>>scale <= maxImm {
 		a.opImm(opStoreAtOffset|kind, r, base, uint64(offset>>scale))
 		return
 	}

@@ -10,42 +10,38 @@ import (
 type generator struct {
 	assembler
 	layout
-	row int // the offset in the frame of the row's address
 }
 
 func frameWord(index int) operand { return inFrame(8 * index) }
 
-// generate returns a function that runs items until none is left or one faults, and the initial contents of its frame.
-func generate(p *ir.Program) (code, frame []byte) {
-	g := &generator{layout: newLayout(p, generalRegisters(), vectorRegistersBelow(xmmA), floatsOf(p)), row: 8 * rowWord}
-	g.labels = make([]int, p.Labels)
-	return g.loop(1, func() {
-		for i := range p.Code {
-			g.instruction(i)
-		}
-	})
-}
-
-func generalRegisters() []register { return []register{3, 6, 8, 9, 10, 11, 12, 13, 14, 15} }
-
-func vectorRegistersBelow(firstSpare register) (all []register) {
-	for r := range firstSpare {
-		all = append(all, r)
+func newGenerator(p *ir.Program, isVector []bool) *generator {
+	var vector []register
+	for r := range xmmA {
+		vector = append(vector, r)
 	}
-	return all
+	g := &generator{layout: newLayout(p, isVector, []register{3, 6, 8, 9, 10, 11, 12, 13, 14, 15}, vector)}
+	g.labels = make([]int, p.Labels)
+	return g
 }
 
-// loop returns the whole function, and its frame, around a body that runs a number of items.
-func (g *generator) loop(items int32, body func()) (code, frame []byte) {
+// generate returns a function that runs items until none is left or one faults.
+func generate(p *ir.Program) function {
+	g := newGenerator(p, nil)
 	nextItem := g.newLabel()
 	g.place(nextItem)
-	body()
-	g.opImm(opAdd, true, frameWord(itemWord), items)
-	g.op(opMultiplyBy, true, rax, frameWord(firstUniformWord+ir.RowSize))
-	g.imm32(items)
+	for i := range g.program.Code {
+		g.instruction(i)
+	}
+	g.opImm(opAdd, true, frameWord(itemWord), 1)
+	g.op(opLoad, true, rax, frameWord(firstUniformWord+ir.RowSize))
 	g.op(opAddTo, true, rax, frameWord(rowWord))
-	g.opImm(opSub, true, frameWord(itemsLeftWord), items)
+	g.opImm(opSub, true, frameWord(itemsLeftWord), 1)
 	g.jump(notEqual, nextItem)
+	return g.function()
+}
+
+// function ends the code with a return and the stops.
+func (g *generator) function() function {
 	g.bytes(opReturn)
 	for _, s := range g.stops {
 		g.place(s.label)
@@ -54,7 +50,7 @@ func (g *generator) loop(items int32, body func()) (code, frame []byte) {
 		g.bytes(opReturn)
 	}
 	g.newSlot(0) // A packed operation reads 16 bytes of the last slot.
-	return g.finish(), g.frame
+	return function{g.finish(), g.frame, g.stack}
 }
 
 func (g *generator) constant(bits uint64) operand { return inFrame(g.constantSlot(bits)) }
@@ -143,12 +139,15 @@ func (g *generator) instruction(i int) {
 	case ir.Return:
 		g.load(rdx, in.A)
 		g.combine(ir.Minima, frameWord(leastFuelWord))
+	case loadBase:
+		if reg, ok := g.registers[in.Dst]; ok {
+			g.op(opLoad, true, reg, inFrame(g.slot(in.Dst)))
+		}
 	case ir.Store:
 		g.store(in)
 	case ir.Accumulate:
-		g.op(opLoad, true, rax, frameWord(cellsWord))
 		g.load(rdx, in.B)
-		g.combine(in.Imm, operand{isMemory: true, base: rax, index: g.read(in.A, rcx), scale: 3})
+		g.combine(in.Imm, operand{isMemory: true, base: g.read(in.Cond.X, rax), index: g.read(in.A, rcx), scale: 3})
 	default:
 		g.write(in.Dst, g.compute(in, g.target(in.Dst)))
 	}
@@ -234,20 +233,23 @@ func (g *generator) combine(list uint32, cell operand) {
 
 // address returns the memory of a load or a store. It leaves RDX free.
 func (g *generator) address(in *ir.Instr) operand {
-	at := operand{isMemory: true, base: rax, index: g.read(in.A, rcx), displacement: int32(in.Imm)}
+	at, offset := inFrame(0), uint64(in.Imm)
 	if in.Window == ir.Stack {
-		at.base, at.displacement = frameReg, int32(in.Imm)+int32(g.stack)
-		return at
-	}
-	if in.Window == ir.Row {
-		g.op(opLoad, true, rax, inFrame(g.row))
+		offset += uint64(g.stack)
 	} else {
-		g.op(opLoad, true, rax, frameWord(wordOf(g.program, in.Window)))
+		at.base = g.read(in.Cond.X, rax)
 	}
-	if in.Imm > math.MaxInt32 {
-		g.op(opAdd, true, rax, g.constant(uint64(in.Imm)))
-		at.displacement = 0
+	if position := g.program.Registers[in.A]; position.IsConst {
+		offset += position.Bits
+	} else {
+		at.index = g.read(in.A, rcx)
 	}
+	if offset > math.MaxInt32 {
+		g.loadFrom(rax, ir.I64, inRegister(at.base))
+		g.op(opAdd, true, rax, g.constant(offset))
+		at.base, offset = rax, 0
+	}
+	at.displacement = int32(offset)
 	return at
 }
 

@@ -13,17 +13,7 @@ type generator struct {
 	layout
 }
 
-// generate returns a function that runs items until none is left or one faults, and the initial contents of its frame.
-func generate(p *ir.Program) (code, frame []byte) {
-	const reach = 1 << 20
-	if code, frame = generateWith(p, false); len(code) >= reach {
-		return generateWith(p, true)
-	}
-	return code, frame
-}
-
-// generateWith implements generate. If isLarge is set, it assumes that a conditional branch may not reach its target.
-func generateWith(p *ir.Program, isLarge bool) (code, frame []byte) {
+func newGenerator(p *ir.Program, isVector []bool) *generator {
 	var general, vector []register
 	for r := spareC + 1; r < 32; r++ {
 		vector = append(vector, r)
@@ -31,11 +21,40 @@ func generateWith(p *ir.Program, isLarge bool) (code, frame []byte) {
 			general = append(general, r)
 		}
 	}
-	g := &generator{layout: newLayout(p, general, vector, floatsOf(p))}
-	g.isLarge, g.labels = isLarge, make([]int, p.Labels)
+	g := &generator{layout: newLayout(p, isVector, general, vector)}
+	g.labels = make([]int, p.Labels)
+	return g
+}
+
+// generate returns a function that runs items until none is left or one faults.
+func generate(p *ir.Program) function {
+	g := newGenerator(p, nil)
+	return g.function(g.itemLoop)
+}
+
+// function returns the function with a body, a return and the stops. It emits them again if the code turns out so large
+// that a conditional branch may not reach its target.
+func (g *generator) function(body func()) function {
+	const reach = 1 << 20
+	body()
+	g.op(opReturn, 0, 0, 0)
+	for _, s := range g.stops {
+		g.place(s.label)
+		g.loadImm(spareA, s.fault)
+		g.transfer(kindOf(ir.I64, 8), spareA, frameReg, 8*faultWord)
+		g.op(opReturn, 0, 0, 0)
+	}
+	if len(g.code) >= reach && !g.isLarge {
+		g.assembler = assembler{buffer: buffer{labels: make([]int, g.program.Labels)}, isLarge: true}
+		return g.function(body)
+	}
+	return function{g.finish(), g.frame, g.stack}
+}
+
+func (g *generator) itemLoop() {
 	nextItem := g.newLabel()
 	g.place(nextItem)
-	for i := range p.Code {
+	for i := range g.program.Code {
 		g.instruction(i)
 	}
 	g.loadWord(spareB, firstUniformWord+ir.RowSize)
@@ -44,14 +63,6 @@ func generateWith(p *ir.Program, isLarge bool) (code, frame []byte) {
 	g.changeWord(itemWord, opAdd, spareB)
 	g.changeWord(itemsLeftWord, opCompare, spareB) // This is the subtraction that sets the flags.
 	g.jump(notEqual, nextItem)
-	g.op(opReturn, 0, 0, 0)
-	for _, s := range g.stops {
-		g.place(s.label)
-		g.loadImm(spareA, s.fault)
-		g.transfer(kindOf(ir.I64, 8), spareA, frameReg, 8*faultWord)
-		g.op(opReturn, 0, 0, 0)
-	}
-	return g.finish(), g.frame
 }
 
 // kindOf returns the kind of transfer that stores some bytes of a value of type t.
@@ -132,12 +143,15 @@ func (g *generator) instruction(i int) {
 		g.jump(g.condition(in.Cond), g.stopLabel(in.Imm))
 	case ir.Return:
 		g.combine(ir.Minima, g.read(in.A, spareB), frameReg, 8*leastFuelWord)
+	case loadBase:
+		if reg, ok := g.registers[in.Dst]; ok {
+			g.loadSlot(reg, ir.I64, g.slot(in.Dst))
+		}
 	case ir.Store:
 		g.access(in, kindOf(g.program.TypeOf(in.B), int(in.Size)), g.read(in.B, spareB))
 	case ir.Accumulate:
 		const timesEight = 3 << 10
-		g.loadWord(baseReg, cellsWord)
-		g.op(opAdd|wideIntegers|timesEight, baseReg, baseReg, g.read(in.A, spareA))
+		g.op(opAdd|wideIntegers|timesEight, baseReg, g.read(in.Cond.X, baseReg), g.read(in.A, spareA))
 		g.combine(in.Imm, g.read(in.B, spareB), baseReg, 0)
 	case ir.Move:
 		g.write(in.Dst, g.read(in.A, g.target(in.Dst)))
@@ -209,18 +223,24 @@ func (g *generator) combine(list uint32, value, base register, offset uint32) {
 	g.transfer(kindOf(ir.I64, 8), spareA, base, offset)
 }
 
+// baseOf returns the register and the offset to which a load or a store adds its position.
+func (g *generator) baseOf(in *ir.Instr) (base register, offset uint32) {
+	if in.Window == ir.Stack {
+		return frameReg, in.Imm + uint32(g.stack)
+	}
+	return g.read(in.Cond.X, baseReg), in.Imm
+}
+
 // access emits a load or a store of r.
 func (g *generator) access(in *ir.Instr, kind opcode, r register) {
-	base, offset := frameReg, in.Imm+uint32(g.stack)
-	if in.Window != ir.Stack {
-		base, offset = baseReg, in.Imm
-		g.loadWord(baseReg, wordOf(g.program, in.Window))
+	base, offset := g.baseOf(in)
+	switch position := g.program.Registers[in.A]; {
+	case position.IsConst:
+		g.transfer(kind, r, base, offset+uint32(position.Bits))
+	case offset == 0:
+		g.op(opStoreAtIndex|kind, r, base, g.read(in.A, spareC))
+	default:
+		g.op(opAdd|wideIntegers, baseReg, base, g.read(in.A, spareC))
+		g.transfer(kind, r, baseReg, offset)
 	}
-	position := g.read(in.A, spareC)
-	if offset == 0 {
-		g.op(opStoreAtIndex|kind, r, base, position)
-		return
-	}
-	g.op(opAdd|wideIntegers, baseReg, base, position)
-	g.transfer(kind, r, baseReg, offset)
 }

@@ -2,6 +2,7 @@ package native
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"idlemesh/gpu/device/internal/custom/ir"
 )
@@ -9,33 +10,65 @@ import (
 // A register is the number of a general or a vector register of the CPU.
 type register uint8
 
-// A layout says where a program's values are: in a register, or in a slot of 8 bytes in the frame.
+// A layout says where a program's values are: in a register, or in a slot of the frame.
 type layout struct {
 	program   *ir.Program
 	registers map[ir.Reg]register
-	isVector  []bool // whether each variable belongs in a vector register
+	isVector  []bool // whether each variable is one of package spmd
 
 	frame     []byte         // its initial contents
-	stack     int            // the offset of the item's stack in the frame
+	stack     int            // the offset of the Stack window in the frame
 	spills    map[ir.Reg]int // offsets in the frame
 	constants map[uint64]int // offsets in the frame, by the constants' bits
 }
 
-// floatsOf reports for each register whether it is a float.
-func floatsOf(p *ir.Program) (isFloat []bool) {
-	for _, r := range p.Registers {
-		isFloat = append(isFloat, r.Type.IsFloat())
-	}
-	return isFloat
-}
+// frameAlignment is the size of a cache line, so that no vector in a frame lies in two.
+const frameAlignment = 64
 
-func newLayout(p *ir.Program, general, vector []register, isVector []bool) layout {
-	l := layout{program: p, isVector: isVector, spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
-	l.registers = allocate(p, general, vector, isVector)
-	l.stack = 8 * wordOf(p, ir.Inputs+ir.Window(p.Inputs))
+func alignUp(n, alignment int) int { return (n + alignment - 1) / alignment * alignment }
+
+// newLayout assigns the registers of the CPU. The slice isVector is nil for a scalar program.
+func newLayout(p *ir.Program, isVector []bool, general, vector []register) layout {
+	l := layout{spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
+	l.program = l.withBases(p)
+	l.isVector = make([]bool, len(l.program.Registers))
+	copy(l.isVector, isVector)
+	l.registers = allocate(l.program, general, vector, l.needsVectorRegister)
+	l.stack = alignUp(8*wordOf(p, ir.Inputs+ir.Window(p.Inputs)), frameAlignment)
 	l.frame = make([]byte, l.stack+int(p.StackSize))
 	return l
 }
+
+// loadBase is the operation that assigns a variable from withBases.
+const loadBase ir.Op = 0xff
+
+// withBases returns a copy of p with a variable for the address of each window but the stack, and of the cells, so that
+// these compete for registers. An access names its variable in Cond.X. Its slot is the word that has the address.
+func (l *layout) withBases(p *ir.Program) *ir.Program {
+	q, code := *p, slices.Clone(p.Code)
+	q.Registers, q.Code = slices.Clip(p.Registers), nil
+	bases := map[int]ir.Reg{}
+	for i, in := range code {
+		word := cellsWord
+		switch {
+		case in.Size != 0 && in.Window != ir.Stack:
+			word = wordOf(p, in.Window)
+		case in.Op != ir.Accumulate:
+			continue
+		}
+		if bases[word] == 0 {
+			bases[word] = ir.Reg(len(q.Registers))
+			q.Registers = append(q.Registers, ir.Register{Type: ir.I64})
+			q.Code = append(q.Code, ir.Instr{Op: loadBase, Dst: bases[word]})
+			l.spills[bases[word]] = 8 * word
+		}
+		code[i].Cond.X = bases[word]
+	}
+	q.Code = append(q.Code, code...)
+	return &q
+}
+
+func (l *layout) needsVectorRegister(r ir.Reg) bool { return l.isVector[r] || l.isFloat(r) }
 
 func (l *layout) newSlot(bits uint64) int {
 	l.frame = binary.LittleEndian.AppendUint64(l.frame, bits)
@@ -54,7 +87,12 @@ func (l *layout) slot(r ir.Reg) int {
 	if c := l.program.Registers[r]; c.IsConst {
 		return l.constantSlot(c.Bits)
 	}
-	if l.spills[r] == 0 {
+	switch {
+	case l.spills[r] != 0:
+	case l.isVector[r]:
+		l.spills[r] = alignUp(len(l.frame), vectorSize)
+		l.frame = append(l.frame, make([]byte, l.spills[r]+vectorSize-len(l.frame))...)
+	default:
 		l.spills[r] = l.newSlot(0)
 	}
 	return l.spills[r]
@@ -67,7 +105,7 @@ func (l *layout) isFloat(r ir.Reg) bool { return l.program.TypeOf(r).IsFloat() }
 func (l *layout) sharesRegister(a, b ir.Reg) bool {
 	first, hasFirst := l.registers[a]
 	second, hasSecond := l.registers[b]
-	return hasFirst && hasSecond && first == second && l.isVector[a] == l.isVector[b]
+	return hasFirst && hasSecond && first == second && l.needsVectorRegister(a) == l.needsVectorRegister(b)
 }
 
 // fallsThrough reports whether no machine code lies between instruction i and a label.

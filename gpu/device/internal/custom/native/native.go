@@ -1,5 +1,9 @@
 // Package native runs own kernels on the CPU. It compiles them to machine code on x86-64 with AVX2 and on arm64, and
-// interprets them elsewhere. On x86-64, items that take the same jumps share vector instructions.
+// interprets them elsewhere.
+//
+// A kernel is compiled when it first runs, for the sizes of that launch (see package specialize). It gets scalar code,
+// and vector code that runs a gang of items at once (see package spmd). Both have the same results, and a runner uses
+// the one that it has measured to be faster.
 //
 // A Kernel is safe for concurrent use, and each thread takes a Runner of its own.
 //
@@ -10,65 +14,141 @@
 // fuel.
 //
 // A frame is the memory in which the machine code keeps its arguments, its stack and its spilled registers.
-//
-// Items run in lockstep if each has one lane of the same vector registers. That code gives up when they disagree on a
-// jump, and the items then run one after the other.
 package native
 
 import (
+	"math"
 	"runtime"
+	"slices"
+	"sync"
 
 	"idlemesh/gpu/device/internal/custom/ir"
+	"idlemesh/gpu/device/internal/custom/specialize"
+	"idlemesh/gpu/device/internal/custom/spmd"
 )
 
 // A Runner runs batches of one kernel's items. It is not safe for concurrent use. Go cannot preempt machine code, so a
 // batch should be short.
 type Runner interface{ Run(ir.Batch) }
 
-// Lanes is the number of items that can run in lockstep. A batch is fastest if it has a multiple of them.
-const Lanes = 4
+// Lanes is the number of items in a gang. A batch is fastest if it has a multiple of them.
+const Lanes = vectorSize / 4
+
+// These limits bound the time and the memory for a kernel whose uniforms keep changing.
+const (
+	// A kernel's first variants know all uniforms that are worth knowing.
+	exactVariants = 8
+	// The next ones know only those that have never changed, and the last one knows none.
+	maxVariants = 12
+	// maxVariantsCode bounds the machine code of a kernel's variants, apart from the last two.
+	maxVariantsCode = 1 << 20
+)
+
+// smallItem is the last item of most launches. Knowing that bound proves that sums of items' numbers do not wrap.
+const smallItem = 1<<30 - 1
 
 // A Kernel is a program that is ready to run.
 type Kernel struct {
-	Program          *ir.Program
-	single, lockstep function
+	Program *ir.Program
+
+	mu       sync.Mutex
+	variants []*variant
+	codeSize int
+}
+
+// A variant is a kernel's machine code for some launches.
+type variant struct {
+	launch         specialize.Launch
+	scalar, vector function
+	addsToSums     bool
 }
 
 // A function is machine code. It is zero if there is none.
 type function struct {
-	code  []byte // executable
-	frame []byte // the initial contents of its frame
+	code  []byte
+	frame []byte // its initial contents
+	stack int    // the offset of the Stack window in the frame
 }
 
 // Compile prepares a program for this CPU. It falls back to the interpreter if the system refuses executable memory.
-func Compile(p *ir.Program) *Kernel {
-	k := &Kernel{Program: p}
-	if canExecute() {
-		k.single = k.load(generate(p))
-		if !p.KeepsRows {
-			k.lockstep = k.load(generateLockstep(p))
-		}
+func Compile(p *ir.Program) *Kernel { return &Kernel{Program: p} }
+
+// NewRunner returns a runner of k.
+func (k *Kernel) NewRunner() Runner {
+	if !canExecute() {
+		return ir.NewInterpreter(k.Program)
 	}
-	return k
+	return &compiledRunner{kernel: k}
 }
 
-// load makes code executable for as long as k exists.
-func (k *Kernel) load(code, frame []byte) function {
-	if code == nil {
-		return function{}
+func lastItemOf(b *ir.Batch) uint32 {
+	if uint64(b.First)+uint64(b.Items) > smallItem {
+		return math.MaxUint32
 	}
-	executable, err := mapExecutable(code)
+	return smallItem
+}
+
+// serves reports whether v may run a batch.
+func (v *variant) serves(b *ir.Batch) bool {
+	differs := func(index uint32) bool { return b.Uniforms[index] != v.launch.Uniforms[index] }
+	return lastItemOf(b) <= v.launch.LastItem && !slices.ContainsFunc(v.launch.Known, differs)
+}
+
+// variantFor returns a variant that may run a batch, and compiles one if there is none.
+func (k *Kernel) variantFor(b *ir.Batch) *variant {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, v := range k.variants {
+		if v.serves(b) {
+			return v
+		}
+	}
+	v := k.compile(k.launchFor(b))
+	k.variants = append(k.variants, v)
+	return v
+}
+
+// launchFor returns what a new variant may assume.
+func (k *Kernel) launchFor(b *ir.Batch) specialize.Launch {
+	if len(k.variants) == maxVariants-1 || k.codeSize > maxVariantsCode {
+		return specialize.Launch{LastItem: math.MaxUint32}
+	}
+	known := specialize.Decisive(k.Program)
+	if len(k.variants) >= exactVariants {
+		known = slices.DeleteFunc(known, func(index uint32) bool {
+			return slices.ContainsFunc(k.variants, func(v *variant) bool {
+				return v.launch.Uniforms[index] != b.Uniforms[index]
+			})
+		})
+	}
+	known = append(known, ir.RowSize) // Vector code needs it.
+	return specialize.Launch{Known: known, Uniforms: slices.Clone(b.Uniforms), LastItem: lastItemOf(b)}
+}
+
+func (k *Kernel) compile(launch specialize.Launch) *variant {
+	v := &variant{launch: launch}
+	p := specialize.Program(k.Program, launch)
+	if p == nil {
+		return &variant{launch: specialize.Launch{LastItem: math.MaxUint32}, scalar: k.load(generate(k.Program))}
+	}
+	v.scalar = k.load(generate(p))
+	if launch.Known == nil {
+		return v
+	}
+	if vectors := spmd.Vectorize(p, Lanes, uint32(launch.Uniforms[ir.RowSize])); vectors != nil {
+		v.vector, v.addsToSums = k.load(generateVectors(vectors)), vectors.AddsToSums
+	}
+	return v
+}
+
+// load makes a function executable for as long as k exists.
+func (k *Kernel) load(f function) function {
+	executable, err := mapExecutable(f.code)
 	if err != nil {
 		return function{}
 	}
 	runtime.AddCleanup(k, unmapExecutable, executable)
-	return function{executable, frame}
-}
-
-// NewRunner returns a runner of k.
-func (k *Kernel) NewRunner() Runner {
-	if k.single.code == nil {
-		return ir.NewInterpreter(k.Program)
-	}
-	return &compiledRunner{kernel: k, single: k.single.instantiate(), lockstep: k.lockstep.instantiate()}
+	k.codeSize += len(f.code) + len(f.frame)
+	f.code = executable
+	return f
 }

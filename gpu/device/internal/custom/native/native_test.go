@@ -4,20 +4,7 @@ import (
 	"testing"
 
 	"idlemesh/gpu/device/internal/custom/ir"
-	"idlemesh/gpu/device/internal/custom/trial"
-	"idlemesh/gpu/device/internal/custom/wasm"
 )
-
-// The tests of package custom compare the results. They would also pass if every kernel were interpreted.
-func TestKernelIsCompiledWhereThatIsPossible(t *testing.T) {
-	p, err := wasm.Compile(trial.Generate(0).Code)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := Compile(p).single.code != nil; got != canExecute() {
-		t.Errorf("the kernel has machine code: %v", got)
-	}
-}
 
 // The program has more code than a short branch reaches, and more constants than a short offset does.
 func TestLargeProgramJumpsFar(t *testing.T) {

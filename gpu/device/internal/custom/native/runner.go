@@ -1,56 +1,36 @@
 package native
 
 import (
-	"encoding/binary"
 	"runtime"
+	"slices"
+	"time"
 	"unsafe"
 
 	"idlemesh/gpu/device/internal/custom/ir"
+	"idlemesh/gpu/device/internal/custom/spmd"
 )
 
-// The machine code keeps all its state in a frame, which starts with these words. The uniforms are followed by the
-// inputs' addresses, those by the stack window, and that by constants and spilled registers.
-const (
-	itemWord = iota
-	itemsLeftWord
-	rowWord
-	constantsWord
-	cellsWord
-	leastFuelWord // the least fuel that a finished item had left
-	faultWord     // nonzero if the code has returned early, at the item in itemWord
-	firstUniformWord
-)
-
-// maxPause is the most items that run one by one before lockstep is tried again.
-const maxPause = 1 << 12
-
-// A compiledRunner tries items in lockstep first. If that gives up, they start again one by one, which is right because
-// an item begins by clearing all that it can write. Each further failure doubles the pause before the next attempt.
+// A compiledRunner runs a kernel's machine code.
 type compiledRunner struct {
-	kernel           *Kernel
-	single, lockstep instance
-	pause, nextPause uint64 // in items
-	groupFuel        uint64 // the most that an item of the current group has used
+	kernel   *Kernel
+	variants []*variantRunner
 }
 
-// An instance is a function with a frame of its own. Its code is nil if there is no such function.
-type instance struct {
-	code  []byte
-	frame []uint64
+// A variantRunner has the frames of one variant.
+type variantRunner struct {
+	*variant
+	scalarFrame, vectorFrame frame
+	state                    *spmd.State // in vectorFrame
+	chooser                  chooser
 }
-
-func (f function) instantiate() instance {
-	words := make([]uint64, len(f.frame)/8)
-	for i := range words {
-		words[i] = binary.LittleEndian.Uint64(f.frame[8*i:])
-	}
-	return instance{f.code, words}
-}
-
-func addressOf[T any](s []T) uint64 { return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(s)))) }
 
 // Run implements Runner.
 func (r *compiledRunner) Run(b ir.Batch) {
+	v := r.variantFor(&b)
+	if v.scalar.code == nil {
+		ir.NewInterpreter(r.kernel.Program).Run(b)
+		return
+	}
 	// A frame holds plain addresses, so the memory must be on the heap, where it does not move.
 	var pinner runtime.Pinner
 	defer pinner.Unpin()
@@ -59,70 +39,113 @@ func (r *compiledRunner) Run(b ir.Batch) {
 		pinner.Pin(unsafe.SliceData(input))
 	}
 	pinner.Pin(unsafe.SliceData(b.Cells))
-	r.single.bind(r.kernel.Program, &b)
-	r.lockstep.bind(r.kernel.Program, &b)
-	for first := uint64(0); first < uint64(b.Items); first += ir.GroupItems {
-		count := min(ir.GroupItems, uint64(b.Items)-first)
-		r.groupFuel = 0
-		r.runGroup(&b, first, first+count)
-		b.Report.Fuel += count * r.groupFuel
-	}
+	v.bind(r.kernel.Program, &b)
+	v.run(&b)
 	runtime.KeepAlive(r.kernel)
 }
 
-// bind puts into the frame what all items of a batch share.
-func (in instance) bind(p *ir.Program, b *ir.Batch) {
-	if in.code == nil {
+func (r *compiledRunner) variantFor(b *ir.Batch) *variantRunner {
+	if i := slices.IndexFunc(r.variants, func(v *variantRunner) bool { return v.serves(b) }); i >= 0 {
+		return r.variants[i]
+	}
+	v := &variantRunner{variant: r.kernel.variantFor(b), chooser: newChooser()}
+	v.scalarFrame = newFrame(v.scalar)
+	if v.vector.code != nil {
+		v.vectorFrame = newFrame(v.vector)
+		v.state = (*spmd.State)(unsafe.Pointer(&v.vectorFrame[v.vector.stack/8]))
+	}
+	r.variants = append(r.variants, v)
+	return v
+}
+
+// bind puts into the frames what all items of a batch share.
+func (v *variantRunner) bind(p *ir.Program, b *ir.Batch) {
+	v.scalarFrame.bind(p, b)
+	if v.state == nil {
 		return
 	}
-	f := in.frame
-	copy(f[firstUniformWord:], b.Uniforms[:ir.FirstArgument+len(p.Arguments)])
-	f[cellsWord], f[constantsWord] = addressOf(b.Cells), addressOf(p.Constants)
+	v.vectorFrame.bind(p, b)
+	v.state.Sizes[ir.Constants] = uint32(len(p.Constants))
 	for i := range p.Inputs {
-		f[wordOf(p, ir.Inputs+ir.Window(i))] = addressOf(b.Inputs[i])
+		v.state.Sizes[int(ir.Inputs)+i] = uint32(len(b.Inputs[i]))
 	}
 }
 
-func (r *compiledRunner) runGroup(b *ir.Batch, done, end uint64) {
-	for done < end {
-		left := end - done
-		if r.lockstep.code != nil && r.pause == 0 && left >= Lanes {
-			done += r.runInLockstep(b, done, left/Lanes*Lanes)
-			continue
+// run runs a batch in parts, each with the code that the chooser names.
+func (v *variantRunner) run(b *ir.Batch) {
+	if v.state == nil || b.Items < Lanes {
+		v.runScalar(b, 0, b.Items)
+		return
+	}
+	for done := uint32(0); done < b.Items; {
+		usesVectors, count, isTimed := v.chooser.next(b.Items - done)
+		run, fuel := v.runScalar, b.Report.Fuel
+		if usesVectors {
+			run = v.runVectors
 		}
-		if r.pause > 0 {
-			left = min(left, r.pause)
+		if isTimed {
+			start := time.Now()
+			run(b, done, done+count)
+			v.chooser.record(count, b.Report.Fuel-fuel, time.Since(start))
+		} else {
+			run(b, done, done+count)
 		}
-		finished, fault := r.run(r.single, b, done, left)
-		if fault != 0 {
-			b.Report.AddFault(b.First+uint32(done+finished), fault)
-			r.groupFuel = b.Uniforms[ir.FuelLimit]
-			finished++
-		}
-		done, r.pause = done+finished, r.pause-min(r.pause, finished)
+		done += count
 	}
 }
 
-func (r *compiledRunner) runInLockstep(b *ir.Batch, index, count uint64) (finished uint64) {
-	finished, fault := r.run(r.lockstep, b, index, count)
-	if finished > 0 {
-		r.nextPause = 0
+// runScalar runs some of a batch's items one by one. The first of them starts a group.
+func (v *variantRunner) runScalar(b *ir.Batch, index, end uint32) {
+	for index < end {
+		index = v.finishGroup(b, index, end, 0)
 	}
-	if fault != 0 {
-		r.pause = max(r.nextPause, Lanes)
-		r.nextPause = min(2*r.pause, maxPause)
-	}
-	return finished
 }
 
-// run runs some of a batch's items, up to the first fault.
-func (r *compiledRunner) run(in instance, b *ir.Batch, index, count uint64) (finished uint64, _ ir.Fault) {
-	f, limit := in.frame, b.Uniforms[ir.FuelLimit]
-	f[itemWord], f[itemsLeftWord] = uint64(b.First)+index, count
-	f[rowWord] = addressOf(b.Rows) + index*b.Uniforms[ir.RowSize]
-	f[leastFuelWord], f[faultWord] = limit, 0
-	enter(&in.code[0], &f[0])
-	b.Report.MostFuel = max(b.Report.MostFuel, limit-f[leastFuelWord])
-	r.groupFuel = max(r.groupFuel, limit-f[leastFuelWord])
-	return count - f[itemsLeftWord], ir.Fault(f[faultWord])
+// finishGroup runs the rest of a group one by one, and returns the index that follows. The group's earlier items have
+// used at most mostFuel.
+func (v *variantRunner) finishGroup(b *ir.Batch, index, end uint32, mostFuel uint64) uint32 {
+	f, limit := v.scalarFrame, b.Uniforms[ir.FuelLimit]
+	first := index - index%ir.GroupItems
+	end = first + min(end-first, ir.GroupItems)
+	for index < end {
+		f.startAt(b, index)
+		f[itemsLeftWord], f[leastFuelWord], f[faultWord] = uint64(end-index), limit, 0
+		enter(&v.scalar.code[0], &f[0])
+		b.Report.MostFuel = max(b.Report.MostFuel, limit-f[leastFuelWord])
+		mostFuel, index = max(mostFuel, limit-f[leastFuelWord]), end-uint32(f[itemsLeftWord])
+		if f[faultWord] != 0 {
+			b.Report.AddFault(b.First+index, ir.Fault(f[faultWord]))
+			mostFuel, index = limit, index+1
+		}
+	}
+	b.Report.Fuel += uint64(end-first) * mostFuel
+	return end
+}
+
+// runVectors is like runScalar, but runs gangs. Only a group in which one gives up, and the last few items, need the
+// scalar code.
+func (v *variantRunner) runVectors(b *ir.Batch, index, end uint32) {
+	const maxItems = 1 << 16 // Their rows have less than 2 GiB.
+	s, limit := v.state, b.Uniforms[ir.FuelLimit]
+	for end-index >= Lanes {
+		count := min(end-index, maxItems) / Lanes * Lanes
+		v.enterVectors(b, index, count, 0)
+		b.Report.MostFuel = max(b.Report.MostFuel, limit-uint64(s.LeastFuel))
+		b.Report.Fuel += ir.GroupItems * (uint64(s.Done/ir.GroupItems)*limit - s.GroupsLeastFuel)
+		index += s.Done
+		mostFuel, hasGivenUp := limit-uint64(s.OpenLeastFuel), s.Done < count
+		if hasGivenUp && v.addsToSums {
+			v.enterVectors(b, index, Lanes, ^uint32(0))
+		}
+		if hasGivenUp || index%ir.GroupItems != 0 {
+			index = v.finishGroup(b, index, end, mostFuel)
+		}
+	}
+	v.runScalar(b, index, end)
+}
+
+func (v *variantRunner) enterVectors(b *ir.Batch, index, count, undo uint32) {
+	v.vectorFrame.startAt(b, index)
+	v.state.Items, v.state.Undo = count, undo
+	enter(&v.vector.code[0], &v.vectorFrame[0])
 }

@@ -1,251 +1,298 @@
 package native
 
-import "idlemesh/gpu/device/internal/custom/ir"
-
-// These instructions work on all lanes. The first group is added to the result of floatKind.
-const (
-	vexSignBits = 0x50
-
-	vexLong         vexOp = 0x040000 // makes an instruction take registers of 32 bytes
-	vexPackedDouble vexOp = 0x010100
-	vexAdd32        vexOp = 0x0101fe
-	vexAdd64        vexOp = 0x0101d4
-	vexSub32        vexOp = 0x0101fa
-	vexSub64        vexOp = 0x0101fb
-	vexMul32        vexOp = 0x010240
-	vexAndBits      vexOp = 0x0101db
-	vexOrBits       vexOp = 0x0101eb
-	vexXorBits      vexOp = 0x0101ef
-	vexShiftRightU  vexOp = 0x010245
-	vexShiftRight32 vexOp = 0x010246
-	vexShiftLeft    vexOp = 0x010247
-	vexEqual32      vexOp = 0x010176
-	vexEqual64      vexOp = 0x010229
-	vexGreater32    vexOp = 0x010166
-	vexGreater64    vexOp = 0x010237
-	vexMin32        vexOp = 0x010239
-	vexMax32        vexOp = 0x01023d
-	vexRoundLanes   vexOp = 0x010308 // The next opcode is for 64 bits, as with vexBroadcast and vexBlendSingle.
-	vexBroadcast    vexOp = 0x010258
-	vexInsert       vexOp = 0x010322
-	vexInsertHalf   vexOp = 0x010318 | vexLong
-	vexExtractHalf  vexOp = 0x010319 | vexLong
-	vexShuffle      vexOp = 0x0001c6
-	vexSignExtend   vexOp = 0x010225 | vexLong
-	vexZeroExtend   vexOp = 0x010235 | vexLong
-	vexI32ToF32     vexOp = 0x00015b
-	vexF32ToI32     vexOp = 0x02015b
-	vexI32ToF64     vexOp = 0x0201e6 | vexLong
-	vexF64ToI32     vexOp = 0x0101e6 | vexLong
-	vexF32ToF64     vexOp = 0x00015a | vexLong
-	vexF64ToF32     vexOp = 0x01015a | vexLong
+import (
+	"idlemesh/gpu/device/internal/custom/ir"
+	"idlemesh/gpu/device/internal/custom/spmd"
 )
 
-// floatKind returns the prefix of the instructions for floats that have the width of t.
-func floatKind(t ir.Type) vexOp {
-	if t.Bits() == 64 {
+// vectorSize is the number of bytes in a register of AVX2.
+const vectorSize = 32
+
+// upperHalf is the operand of vexInsertHalf and vexExtractHalf that selects the last 16 bytes.
+const upperHalf = 1
+
+// These instructions work on all lanes.
+const (
+	vexLong vexOp = 0x040000 // makes an instruction take registers of 32 bytes
+
+	vexPackedDouble  vexOp = 0x010100
+	vexSignBits      vexOp = 0x000150
+	vexAdd32         vexOp = 0x0101fe
+	vexAdd64         vexOp = 0x0101d4
+	vexSub32         vexOp = 0x0101fa
+	vexSub64         vexOp = 0x0101fb
+	vexMul32         vexOp = 0x010240
+	vexMulLow        vexOp = 0x0101f4
+	vexAndBits       vexOp = 0x0101db
+	vexAndNotBits    vexOp = 0x0101df // inverts its first source
+	vexOrBits        vexOp = 0x0101eb
+	vexXorBits       vexOp = 0x0101ef
+	vexShiftRightU   vexOp = 0x010245
+	vexShiftRight    vexOp = 0x010246
+	vexShiftLeft     vexOp = 0x010247
+	vexShiftByImm    vexOp = 0x010172 // The next opcode is for 64 bits, as with vexRoundLanes and vexBlendSingle.
+	vexRoundLanes    vexOp = 0x010308
+	vexEqual32       vexOp = 0x010176
+	vexEqual64       vexOp = 0x010229
+	vexGreater32     vexOp = 0x010166
+	vexGreater64     vexOp = 0x010237
+	vexMin32         vexOp = 0x010239
+	vexMax32         vexOp = 0x01023d
+	vexBlendWords    vexOp = 0x010302
+	vexPermute64     vexOp = 0x010300
+	vexShuffle       vexOp = 0x0001c6
+	vexInsertHalf    vexOp = 0x010318
+	vexExtractHalf   vexOp = 0x010319
+	vexBroadcastByte vexOp = 0x010278
+	vexBroadcastHalf vexOp = 0x010279
+	vexBroadcast32   vexOp = 0x010258
+	vexBroadcast64   vexOp = 0x010259
+	vexExtendBytes   vexOp = 0x010231
+	vexExtendHalves  vexOp = 0x010233
+	vexSignExtend    vexOp = 0x010225
+	vexZeroExtend    vexOp = 0x010235
+	vexI32ToF32      vexOp = 0x00015b
+	vexF32ToI32      vexOp = 0x02015b
+	vexI32ToF64      vexOp = 0x0201e6
+	vexF64ToI32      vexOp = 0x0101e6
+	vexF32ToF64      vexOp = 0x00015a
+	vexF64ToF32      vexOp = 0x01015a
+)
+
+// generateVectors returns the function for a program of package spmd.
+func generateVectors(p *spmd.Program) function {
+	g := newGenerator(&p.Program, p.IsVector)
+	for i := range g.program.Code {
+		switch in := &g.program.Code[i]; {
+		case in.Op == spmd.Declare:
+		case in.Op == spmd.StoreVector:
+			g.long(vexPacked+vexStore, g.readVector(in.B, xmmA), 0, g.address(in))
+		case in.Op == spmd.MaskBits:
+			g.long(vexSignBits, g.target(in.Dst), 0, inRegister(g.readVector(in.A, xmmA)))
+			g.write(in.Dst, g.target(in.Dst))
+		case in.Op == spmd.LeastLane:
+			g.leastLane(in)
+		case g.isVector[in.Dst]:
+			g.vectorInstruction(in)
+		default:
+			g.instruction(i)
+		}
+	}
+	return g.function()
+}
+
+// long encodes an instruction for whole vectors.
+func (g *generator) long(op vexOp, reg, source register, rm operand) {
+	g.vex(op|vexLong, false, reg, source, rm)
+}
+
+// readVector is like read.
+func (g *generator) readVector(r ir.Reg, spare register) register {
+	from := g.locate(r)
+	if !from.isMemory {
+		return from.base
+	}
+	g.long(vexPacked+vexLoad, spare, 0, from)
+	return spare
+}
+
+// vectorInstruction emits an instruction whose result is a vector.
+func (g *generator) vectorInstruction(in *ir.Instr) {
+	to, result := g.locate(in.Dst), xmmA
+	if !to.isMemory {
+		result = to.base
+	}
+	if in.Op == ir.Move {
+		result = g.readVector(in.A, result)
+	} else {
+		g.computeVector(in, result)
+	}
+	if to != inRegister(result) {
+		g.long(vexPacked+vexStore, result, 0, to)
+	}
+}
+
+// leastLane halves the number of candidates three times.
+func (g *generator) leastLane(in *ir.Instr) {
+	const swappedPairs, swappedWords = 0b01_00_11_10, 0b10_11_00_01
+	x := g.readVector(in.A, xmmA)
+	g.long(vexExtractHalf, x, 0, inRegister(xmmB))
+	g.bytes(upperHalf)
+	g.vex(vexMin32, false, xmmA, x, inRegister(xmmB))
+	for _, order := range []byte{swappedPairs, swappedWords} {
+		g.vex(vexShuffle, false, xmmB, xmmA, inRegister(xmmA))
+		g.bytes(order)
+		g.vex(vexMin32, false, xmmA, xmmA, inRegister(xmmB))
+	}
+	g.vex(vexToGeneral, false, xmmA, 0, inRegister(g.target(in.Dst)))
+	g.write(in.Dst, g.target(in.Dst))
+}
+
+// packed returns the prefix of the instructions for floats of type t.
+func packed(t ir.Type) vexOp {
+	if t == ir.F64 {
 		return vexPackedDouble
 	}
 	return vexPacked
 }
 
-// hasVectorForm reports whether AVX2 can execute an instruction for all lanes at once.
-func hasVectorForm(p *ir.Program, in *ir.Instr, isVarying []bool) bool {
-	to, from := p.TypeOf(in.Dst), p.TypeOf(in.A)
-	switch in.Op {
-	case ir.Load:
-		return in.Window == ir.Stack || in.Window != ir.Row && !isVarying[in.A]
-	case ir.Store:
-		return in.Window == ir.Stack
-	case ir.Mul, ir.Shr:
-		return to != ir.I64
-	case ir.Div:
-		return to.IsFloat()
-	case ir.DivU, ir.Rem, ir.RemU, ir.Clz, ir.Ctz, ir.Popcnt, ir.Min, ir.Max:
-		return false
-	case ir.Convert:
-		return !(to == ir.I64 && from.IsFloat() || from == ir.I64 && to.IsFloat())
-	}
-	return true
+func broadcastOf(size int) vexOp {
+	return [...]vexOp{1: vexBroadcastByte, 2: vexBroadcastHalf, 4: vexBroadcast32, 8: vexBroadcast64}[size]
 }
 
-// computeVector emits an instruction that has a result, for all lanes at once. It returns the vector register that
-// holds the result, which is usually dst.
-func (g *lockstepGenerator) computeVector(in *ir.Instr, dst register) register {
-	switch t := g.program.TypeOf(in.Dst); {
-	case in.Op == ir.Move, in.Op == ir.Bitcast:
-		return g.readVector(in.A, dst)
-	case in.Op == ir.Item:
-		numbers := g.newSlot(1 << 32) // This and the next slot hold 0, 1, 2 and 3.
-		g.newSlot(3<<32 | 2)
-		g.broadcast(in.Dst, dst, frameWord(itemWord))
-		g.vex(vexAdd32, false, dst, dst, inFrame(numbers))
-	case in.Op == ir.Uniform:
-		g.broadcast(in.Dst, dst, frameWord(firstUniformWord+int(in.Imm)))
-	case in.Op == ir.Load && in.Window == ir.Stack && t == ir.I64:
-		g.vex(vexZeroExtend, false, dst, 0, g.stackWords(in))
-	case in.Op == ir.Load && in.Window == ir.Stack:
-		g.vex(vexPacked+vexLoad, false, dst, 0, g.stackWords(in))
-	case in.Op == ir.Load: // It loads a float, because an integer would be the same for all lanes.
-		g.broadcast(in.Dst, dst, g.address(in))
-	case in.Op == ir.Select:
-		g.chooseLanes(in, dst)
-	case in.Op == ir.Convert, in.Op == ir.ExtendU:
+// computeVector leaves the result of an instruction in dst, which may be xmmA or the register of an operand.
+func (g *generator) computeVector(in *ir.Instr, dst register) {
+	t, wide := g.program.TypeOf(in.Dst), vexOp(bit(g.isWide(in.Dst)))
+	switch in.Op {
+	case spmd.Splat:
+		from := g.locate(in.A)
+		if !from.isMemory && !t.IsFloat() {
+			g.vex(vexFromGeneral, t == ir.I64, dst, 0, from)
+			from = inRegister(dst)
+		}
+		g.long(broadcastOf(t.Bits()/8), dst, 0, from)
+	case spmd.LoadVector:
+		op := [...]vexOp{1: vexExtendBytes, 2: vexExtendHalves, 4: vexPacked + vexLoad, 8: vexPacked + vexLoad}[in.Size]
+		g.long(op, dst, 0, g.address(in))
+	case spmd.LoadLane:
+		g.loadLane(in, dst)
+	case spmd.Compare:
+		g.compareLanes(in.Cond, dst)
+	case spmd.Blend:
+		mask := g.readVector(in.Cond.X, xmmB)
+		g.long(vexBlendSingle, dst, g.readVector(in.B, xmmA), g.locate(in.A))
+		g.bytes(byte(mask) << 4)
+	case spmd.AndNot:
+		g.long(vexAndNotBits, dst, g.readVector(in.B, xmmA), g.locate(in.A))
+	case ir.Convert, ir.ExtendU:
 		g.convertLanes(in, dst)
-	case t.IsFloat():
-		g.floatLanes(in, dst)
-	case in.Op >= ir.Shl && in.Op <= ir.Rotr:
+	case ir.Shl, ir.Shr, ir.ShrU:
 		g.shiftLanes(in, dst)
-	default:
-		op := [...][2]vexOp{
-			ir.Add: {vexAdd32, vexAdd64}, ir.Sub: {vexSub32, vexSub64}, ir.Mul: {vexMul32}, ir.And: {vexAndBits, vexAndBits},
-			ir.Or: {vexOrBits, vexOrBits}, ir.Xor: {vexXorBits, vexXorBits},
-		}[in.Op][bit(t == ir.I64)]
-		g.vex(g.packed(op, in.Dst), false, dst, g.readVector(in.A, xmmA), g.locateVector(in.B, xmmB))
-	}
-	return dst
-}
-
-// floatLanes emits a floating-point operation for all lanes that leaves its result in dst.
-func (g *lockstepGenerator) floatLanes(in *ir.Instr, dst register) {
-	t, x := g.program.TypeOf(in.Dst), g.readVector(in.A, xmmA)
-	kind := g.packed(floatKind(t), in.Dst)
-	switch in.Op {
-	case ir.Add, ir.Sub, ir.Mul, ir.Div:
-		g.vex(kind+[...]vexOp{vexAdd, vexSub, vexMul, vexDiv}[in.Op-ir.Add], false, dst, x, g.locateVector(in.B, xmmB))
 	case ir.Sqrt:
-		g.vex(kind+vexSqrt, false, dst, 0, inRegister(x))
-	case ir.Neg:
-		g.vex(g.packed(vexXor, in.Dst), false, dst, x, g.splat(t, t.SignBit()))
-	case ir.Abs:
-		g.vex(g.packed(vexAnd, in.Dst), false, dst, x, g.splat(t, t.SignBit()-1))
-	case ir.Canonical:
-		g.vex(kind+vexPredicate, false, xmmB, x, inRegister(x))
-		g.bytes(isUnordered)
-		g.blendLanes(in.Dst, dst, x, g.splat(t, ir.CanonicalNaN(t)))
-	default:
-		g.vex(g.packed(vexRoundLanes+vexOp(bit(t == ir.F64)), in.Dst), false, dst, 0, inRegister(x))
+		g.long(packed(t)+vexSqrt, dst, 0, g.locate(in.A))
+	case ir.Ceil, ir.Floor, ir.Trunc, ir.Nearest:
+		g.long(vexRoundLanes+wide, dst, 0, g.locate(in.A))
 		g.bytes(roundingMode(in.Op))
-	}
-}
-
-// blendLanes takes the lanes of chosen where xmmB is set, and the others from otherwise. They have the type of r.
-func (g *lockstepGenerator) blendLanes(r ir.Reg, dst, otherwise register, chosen operand) {
-	g.vex(g.packed(vexBlendSingle+vexOp(bit(g.isWide(r))), r), false, dst, otherwise, chosen)
-	g.bytes(byte(xmmB) << 4)
-}
-
-// shiftLanes masks the counts, because AVX2 shifts all bits out for one that is the width or more.
-func (g *lockstepGenerator) shiftLanes(in *ir.Instr, dst register) {
-	t, wide := g.program.TypeOf(in.Dst), g.isWide(in.Dst)
-	width, x := uint64(t.Bits()), g.readVector(in.A, xmmA)
-	shift := func(op vexOp, to register, counts operand) { g.vex(g.packed(op, in.Dst), wide, to, x, counts) }
-	counts, rest := inRegister(xmmB), inRegister(xmmC)
-	if c := g.program.Registers[in.B]; c.IsConst {
-		counts, rest = g.splat(t, c.Bits%width), g.splat(t, width-c.Bits%width)
-	} else {
-		g.vex(g.packed(vexAndBits, in.Dst), false, xmmB, g.readVector(in.B, xmmB), g.splat(t, width-1))
-		g.vex(g.packed(vexPacked+vexLoad, in.Dst), false, xmmC, 0, g.splat(t, width))
-		g.vex(g.packed(vexSub32+vexOp(bit(wide)), in.Dst), false, xmmC, xmmC, counts)
-	}
-	if in.Op < ir.Rotl {
-		shift([...]vexOp{ir.Shl: vexShiftLeft, ir.Shr: vexShiftRight32, ir.ShrU: vexShiftRightU}[in.Op], dst, counts)
-		return
-	}
-	first, second := vexShiftLeft, vexShiftRightU
-	if in.Op == ir.Rotr {
-		first, second = second, first
-	}
-	shift(first, xmmB, counts)
-	shift(second, xmmC, rest)
-	g.vex(g.packed(vexOrBits, in.Dst), false, dst, xmmB, inRegister(xmmC))
-}
-
-// compareLanes evaluates c for all lanes into the mask xmmB. If it returns true, the mask is inverted: it marks the
-// lanes in which c does not hold.
-func (g *lockstepGenerator) compareLanes(c ir.Cond) (isInverted bool) {
-	t, wide := g.program.TypeOf(c.X), bit(g.isWide(c.X))
-	emit := func(op vexOp, x register, y operand) { g.vex(g.packed(op, c.X), false, xmmB, x, y) }
-	switch {
-	case t.IsFloat():
-		emit(floatKind(t)+vexPredicate, g.readVector(c.X, xmmA), g.locateVector(c.Y, xmmB))
-		g.bytes(predicateOf(c.Test))
-		return c.Negated
-	case c.Test == ir.Equal:
-		emit([...]vexOp{vexEqual32, vexEqual64}[wide], g.readVector(c.X, xmmA), g.locateVector(c.Y, xmmB))
-		return c.Negated
-	}
-	// AVX2 has only a signed test for "greater".
-	isStrict := c.Test == ir.Less || c.Test == ir.LessU
-	if isStrict {
-		c.X, c.Y = c.Y, c.X
-	}
-	x, y := g.readVector(c.X, xmmA), g.readVector(c.Y, xmmB)
-	if c.Test == ir.LessU || c.Test == ir.AtMostU {
-		g.vex(g.packed(vexXorBits, c.X), false, xmmA, x, g.splat(t, t.SignBit()))
-		emit(vexXorBits, y, g.splat(t, t.SignBit()))
-		x, y = xmmA, xmmB
-	}
-	emit([...]vexOp{vexGreater32, vexGreater64}[wide], x, inRegister(y))
-	return c.Negated == isStrict
-}
-
-// extremeOf returns the one instruction for a Select that takes the smaller or the larger of two I32, or zero.
-func (g *lockstepGenerator) extremeOf(in *ir.Instr) vexOp {
-	c := in.Cond
-	isDirect, isSwapped := in.A == c.X && in.B == c.Y, in.A == c.Y && in.B == c.X
-	switch {
-	case g.program.TypeOf(in.Dst) != ir.I32 || c.Test != ir.Less && c.Test != ir.AtMost || !isDirect && !isSwapped:
-		return 0
-	case isDirect != c.Negated:
-		return vexMin32
-	}
-	return vexMax32
-}
-
-// chooseLanes emits a Select for all lanes, as a minimum or maximum if it is one, and otherwise as a blend.
-func (g *lockstepGenerator) chooseLanes(in *ir.Instr, dst register) {
-	if op := g.extremeOf(in); op != 0 {
-		g.vex(op, false, dst, g.readVector(in.A, xmmA), g.locateVector(in.B, xmmB))
-		return
-	}
-	chosen, otherwise := in.A, in.B
-	if g.compareLanes(in.Cond) {
-		chosen, otherwise = otherwise, chosen
-	}
-	switch wide := g.isWide(in.Dst); {
-	case wide == g.isWide(in.Cond.X):
-	case wide:
-		g.vex(vexSignExtend, false, xmmB, 0, inRegister(xmmB))
 	default:
-		g.narrow(xmmB, xmmB)
+		g.combineLanes(in, dst)
 	}
-	g.blendLanes(in.Dst, dst, g.readVector(otherwise, xmmA), g.locateVector(chosen, xmmC))
 }
 
-// narrow keeps the lower half of each 64-bit lane.
-func (g *lockstepGenerator) narrow(dst, x register) {
-	const evenWords = 0b10_00_10_00
-	g.vex(vexExtractHalf, false, x, 0, inRegister(xmmC))
-	g.bytes(1)
-	g.vex(vexShuffle, false, dst, x, inRegister(xmmC))
-	g.bytes(evenWords)
+// combineLanes emits an operation on two vectors of one type.
+func (g *generator) combineLanes(in *ir.Instr, dst register) {
+	t, x, y := g.program.TypeOf(in.Dst), in.A, in.B
+	if in.Op != ir.Sub && in.Op != ir.Div && g.locate(x).isMemory { // Only the second source can be in memory.
+		x, y = y, x
+	}
+	var op vexOp
+	switch {
+	case in.Op >= ir.And && in.Op <= ir.Xor:
+		op = [...]vexOp{vexAndBits, vexOrBits, vexXorBits}[in.Op-ir.And]
+	case t.IsFloat() && in.Op >= ir.Min:
+		g.extremeLanes(in, dst)
+		return
+	case t.IsFloat():
+		op = packed(t) + [...]vexOp{vexAdd, vexSub, vexMul, vexDiv}[in.Op-ir.Add]
+	case t == ir.I64:
+		op = [...]vexOp{ir.Add: vexAdd64, ir.Sub: vexSub64, spmd.MulLow: vexMulLow}[in.Op]
+	default:
+		op = [...]vexOp{ir.Add: vexAdd32, ir.Sub: vexSub32, ir.Mul: vexMul32, ir.Min: vexMin32, ir.Max: vexMax32}[in.Op]
+	}
+	g.long(op, dst, g.readVector(x, xmmA), g.locate(y))
 }
 
-// convertLanes emits a conversion between two types for all lanes.
-func (g *lockstepGenerator) convertLanes(in *ir.Instr, dst register) {
-	to, from, x := g.program.TypeOf(in.Dst), g.program.TypeOf(in.A), g.readVector(in.A, xmmA)
-	if from == ir.I64 {
-		g.narrow(dst, x)
+// extremeLanes is like extreme. The two orders of the operands differ only for two zeros or a NaN, and the union of
+// their bits is then negative zero or a NaN. A maximum subtracts the bits that differ, which makes that zero positive.
+func (g *generator) extremeLanes(in *ir.Instr, dst register) {
+	kind := packed(g.program.TypeOf(in.Dst))
+	op := kind + vexMin
+	if in.Op == ir.Max {
+		op = kind + vexMax
+	}
+	g.long(op, xmmB, g.readVector(in.B, xmmB), g.locate(in.A))
+	g.long(op, xmmA, g.readVector(in.A, xmmA), g.locate(in.B))
+	if in.Op == ir.Min {
+		g.long(vexOrBits, dst, xmmA, inRegister(xmmB))
 		return
 	}
-	op := map[[2]ir.Type]vexOp{
-		{ir.I32, ir.I64}: vexSignExtend, {ir.I32, ir.F32}: vexI32ToF32, {ir.I32, ir.F64}: vexI32ToF64,
-		{ir.F32, ir.I32}: vexF32ToI32, {ir.F32, ir.F64}: vexF32ToF64, {ir.F64, ir.I32}: vexF64ToI32,
-		{ir.F64, ir.F32}: vexF64ToF32,
-	}[[2]ir.Type{from, to}]
+	g.long(vexXorBits, xmmB, xmmB, inRegister(xmmA))
+	g.long(vexOrBits, xmmA, xmmA, inRegister(xmmB))
+	g.long(kind+vexSub, dst, xmmA, inRegister(xmmB))
+}
+
+// loadLane broadcasts the element and blends it in, which is cheaper than inserting it.
+func (g *generator) loadLane(in *ir.Instr, dst register) {
+	if in.B == 0 {
+		g.long(broadcastOf(int(in.Size)), dst, 0, g.address(in))
+		return
+	}
+	g.long(broadcastOf(int(in.Size)), xmmB, 0, g.address(in))
+	g.long(vexBlendWords, dst, g.readVector(in.B, xmmA), inRegister(xmmB))
+	if g.isWide(in.Dst) {
+		g.bytes(0b11 << (2 * in.Lane))
+	} else {
+		g.bytes(1 << in.Lane)
+	}
+}
+
+func (g *generator) compareLanes(c ir.Cond, dst register) {
+	switch t, wide := g.program.TypeOf(c.X), bit(g.isWide(c.X)); {
+	case t.IsFloat():
+		g.long(packed(t)+vexPredicate, dst, g.readVector(c.X, xmmA), g.locate(c.Y))
+		g.bytes(predicateOf(c.Test))
+	case c.Test == ir.Equal:
+		g.long([...]vexOp{vexEqual32, vexEqual64}[wide], dst, g.readVector(c.X, xmmA), g.locate(c.Y))
+	default:
+		g.long([...]vexOp{vexGreater32, vexGreater64}[wide], dst, g.readVector(c.Y, xmmA), g.locate(c.X))
+	}
+}
+
+func (g *generator) shiftLanes(in *ir.Instr, dst register) {
+	x, wide := g.readVector(in.A, xmmA), g.isWide(in.Dst)
+	if count, isConst := g.immediate(in.B); isConst {
+		g.long(vexShiftByImm+vexOp(bit(wide)), [...]register{ir.Shl: 6, ir.Shr: 4, ir.ShrU: 2}[in.Op], dst, inRegister(x))
+		g.bytes(byte(count))
+		return
+	}
+	op := [...]vexOp{ir.Shl: vexShiftLeft, ir.Shr: vexShiftRight, ir.ShrU: vexShiftRightU}[in.Op]
+	g.vex(op|vexLong, wide, dst, x, g.locate(in.B))
+}
+
+// conversionOf returns the instruction that converts the lanes of one type to another. None turns I64 into I32.
+func conversionOf(to, from ir.Type) vexOp {
+	return [4][4]vexOp{
+		ir.I32 - ir.F64: {vexI32ToF64, vexI32ToF32, vexSignExtend},
+		ir.F32 - ir.F64: {vexF32ToF64, ir.I32 - ir.F64: vexF32ToI32},
+		0:               {ir.F32 - ir.F64: vexF64ToF32, ir.I32 - ir.F64: vexF64ToI32},
+	}[from-ir.F64][to-ir.F64]
+}
+
+func (g *generator) convertLanes(in *ir.Instr, dst register) {
+	const evenWords, middlePairsSwapped = 0b10_00_10_00, 0b11_01_10_00
+	to, from, x := g.program.TypeOf(in.Dst), g.program.TypeOf(in.A), g.locate(in.A)
+	op := conversionOf(to, from)
+	switch {
+	case from == ir.I64:
+		g.long(vexShuffle, dst, g.readVector(in.A, xmmA), g.locate(in.B))
+		g.bytes(evenWords)
+		g.vex(vexPermute64|vexLong, true, dst, 0, inRegister(dst))
+		g.bytes(middlePairsSwapped)
+		return
+	case from == ir.F64:
+		g.long(op, xmmB, 0, g.locate(in.B))
+		g.long(op, dst, 0, x)
+		g.long(vexInsertHalf, dst, dst, inRegister(xmmB))
+		g.bytes(upperHalf)
+		return
+	case in.Lane == upperHalf && x.isMemory:
+		x.displacement += vectorSize / 2
+	case in.Lane == upperHalf:
+		g.long(vexExtractHalf, x.base, 0, inRegister(dst))
+		g.bytes(upperHalf)
+		x = inRegister(dst)
+	}
 	if in.Op == ir.ExtendU {
 		op = vexZeroExtend
 	}
-	g.vex(op, false, dst, 0, inRegister(x))
+	g.long(op, dst, 0, x)
 }

@@ -38,7 +38,7 @@ type generator struct {
 	// A wild kernel does not keep its addresses and its cells in range, and its loops may be endless.
 	isWild bool
 	// In a regular kernel, all items mostly take the same jumps and use the same words of the stack, and none accumulates.
-	// A CPU can then run them in lockstep.
+	// A CPU then needs few masks.
 	isRegular bool
 	// With windows, rowLocal holds the address of the first input, and the top of the stack that of the second.
 	hasWindows bool
@@ -59,13 +59,10 @@ func GenerateWild(seed uint64) Case { return generate(seed, true, false) }
 // their rows.
 func GenerateLaunch(seed uint64, isWild bool) Case { return generate(seed, isWild, true) }
 
-// IsRegular reports whether the kernels of a seed are made so that their items can run in lockstep.
-func IsRegular(seed uint64) bool { return seed%3 == 2 }
-
 // generate returns the random kernel and arguments for a seed. If isWild is set, the kernel may fault.
 func generate(seed uint64, isWild, hasWindows bool) Case {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), numerics: numerics(), isWild: isWild, hasWindows: hasWindows}
-	g.isRegular = IsRegular(seed)
+	g.isRegular = seed%3 == 2
 	g.variables = 4 << g.IntN(4) // The most are more than a CPU has registers.
 	g.module = Module{Functions: make([]*Function, 1+helpers), StackSize: (1 + helpers) * frameSize}
 	if hasWindows {

@@ -1,0 +1,69 @@
+package native
+
+import (
+	"time"
+
+	"idlemesh/gpu/device/internal/custom/ir"
+)
+
+// A chooser decides between scalar and vector code. Vectors are slower if the items of a gang take very different
+// paths, which depends on the inputs. The chooser therefore holds a trial now and then: it times a sample of items with
+// each code, and the faster one gets a vote.
+type chooser struct {
+	votes int // for vectors; negative for scalar code
+	// pause is the number of items until the next trial.
+	pause uint64
+	// sample is the number of items in each half of a trial.
+	sample uint32
+	// scalarCost is the time for a unit of fuel in the first half of the current trial, or zero.
+	scalarCost float64
+}
+
+const (
+	// maxVotes is the number of trials in a row that can change a settled choice. A single one may have been preempted.
+	maxVotes = 3
+	// sampleTime is long enough to hide the clock's cost and cold caches.
+	sampleTime = 20 * time.Microsecond
+	maxSample  = 1 << 14
+	// These say how much longer a pause takes than the slower half of a trial.
+	settledPause, openPause = 128, 8
+)
+
+func newChooser() chooser {
+	const firstPause = 1 << 10 // A launch with fewer items would spend too much of its time on a trial.
+	return chooser{votes: 1, pause: firstPause, sample: ir.GroupItems}
+}
+
+// next returns the code for the next part of some items, and its length. That is whole groups, or all the items. The
+// caller must record a part that is timed.
+func (c *chooser) next(items uint32) (usesVectors bool, count uint32, isTimed bool) {
+	if c.pause == 0 {
+		return c.scalarCost != 0, min(items, c.sample), true
+	}
+	count = uint32(min(uint64(items), (c.pause+ir.GroupItems-1)/ir.GroupItems*ir.GroupItems))
+	c.pause -= min(c.pause, uint64(count))
+	return c.votes > 0, count, false
+}
+
+// record notes the fuel and the time of one half of a trial.
+func (c *chooser) record(items uint32, fuel uint64, elapsed time.Duration) {
+	elapsed = max(elapsed, 1)
+	cost := float64(elapsed) / float64(max(fuel, 1))
+	if c.scalarCost == 0 {
+		c.scalarCost = cost
+		return
+	}
+	if cost < c.scalarCost {
+		c.votes = min(c.votes+1, maxVotes)
+	} else {
+		c.votes = max(c.votes-1, 1-maxVotes)
+	}
+	pause := float64(openPause)
+	if c.votes == maxVotes || c.votes == 1-maxVotes {
+		pause = settledPause
+	}
+	const maxRatio = 2 * Lanes // A greater one comes from preemption.
+	c.pause = uint64(pause * float64(items) * min(max(cost/c.scalarCost, c.scalarCost/cost), maxRatio))
+	groups := int64(items) * int64(sampleTime) / int64(elapsed) / ir.GroupItems
+	c.sample, c.scalarCost = uint32(min(max(groups, 1)*ir.GroupItems, maxSample)), 0
+}
