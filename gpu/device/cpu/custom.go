@@ -35,12 +35,13 @@ func (k *ownKernels) get(code []byte, call *operand.Call) (compiled *ownKernel, 
 }
 
 const (
-	// batchFuel is the most that a batch may cost, unless it has a single vector of items. It takes about ten
-	// milliseconds, which is how long a stop or the garbage collector may have to wait for a thread.
-	batchFuel        = 1 << 25
-	batchesPerThread = 8
-	// threadFuel is the least that the items of a thread should be allowed to cost.
-	threadFuel = 1 << 17
+	// A thread gets at least batchesPerThread batches, so that the threads end together. It gets more, up to a limit,
+	// while a batch may cost more than batchFuel.
+	batchesPerThread, maxBatchesPerThread = 8, 64
+	batchFuel                             = 1 << 25
+	// threadFuel is the least that the items of a thread, or of a batch, should be allowed to cost. Vector code uses it
+	// in a few microseconds.
+	threadFuel = 1 << 20
 	// maxCopiedCells bounds the cells that the threads have beside the command's own.
 	maxCopiedCells = 1 << 25
 	// A thread has a copy of the cells only if its items may cost this much for each cell.
@@ -103,8 +104,9 @@ func (c *ownCall) divide(threads uint64) {
 	items, cells := uint64(c.Items), max(uint64(len(c.whole.Cells)), 1)
 	each := kernel.ItemFLOP(uint32(c.Uniforms[ir.FuelLimit]), uint32(c.Uniforms[ir.RowSize]/4))
 	threads = max(1, min(threads, items, items*each/max(threadFuel, fuelPerCopiedCell*cells), 1+maxCopiedCells/cells))
-	c.size, c.groups = batchFuel/each, c.groups[:0]
+	c.size, c.groups = items+ir.GroupItems, c.groups[:0]
 	if threads > 1 {
+		c.size = max(batchFuel/each, items/(maxBatchesPerThread*threads))
 		c.size = min(c.size, max(items/(batchesPerThread*threads), threadFuel/each))
 	}
 	if c.size >= ir.GroupItems {
@@ -137,7 +139,7 @@ func (c *ownCall) work(thread int, stop <-chan struct{}) {
 		own.cells = c.neutralCells()
 		b.Cells = own.cells
 	}
-	b.Report = &own.report
+	b.Report, b.Stop = &own.report, stop
 	for i := range c.shares {
 		s := &c.shares[(thread+i)%len(c.shares)]
 		for first := s.next.Add(c.size) - c.size; first < s.end && !stopped(stop); first = s.next.Add(c.size) - c.size {

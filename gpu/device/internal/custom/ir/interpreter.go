@@ -10,6 +10,18 @@ type Batch struct {
 	Inputs       [][]byte
 	Cells        []int64 // No other batch may use these at the same time.
 	Report       *Report
+	// Stop ends the batch early when it is closed. The results are then undefined. It may be nil.
+	Stop <-chan struct{}
+}
+
+// IsStopped reports whether b.Stop is closed.
+func (b *Batch) IsStopped() bool {
+	select {
+	case <-b.Stop:
+		return true
+	default:
+		return false
+	}
 }
 
 // An Interpreter runs a program on any CPU, and defines what the other back ends must compute. It is not safe for
@@ -51,6 +63,9 @@ func (m *Interpreter) Run(b Batch) {
 	for first := uint64(0); first < uint64(b.Items); first += GroupItems {
 		count, most := min(GroupItems, uint64(b.Items)-first), uint64(0)
 		for i := first; i < first+count; i++ {
+			if b.IsStopped() {
+				return
+			}
 			m.windows[Row] = b.Rows[i*rowSize:][:rowSize]
 			most = max(most, m.runItem(b.First+uint32(i), &b))
 		}

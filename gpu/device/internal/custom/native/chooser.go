@@ -53,17 +53,20 @@ func (c *chooser) record(items uint32, fuel uint64, elapsed time.Duration) {
 		c.scalarCost = cost
 		return
 	}
-	if cost < c.scalarCost {
-		c.votes = min(c.votes+1, maxVotes)
-	} else {
-		c.votes = max(c.votes-1, 1-maxVotes)
+	const clearRatio, maxRatio = 2, 2 * Lanes // A ratio beyond the latter comes from preemption.
+	ratio, vote := min(max(cost/c.scalarCost, c.scalarCost/cost), maxRatio), 1
+	if cost > c.scalarCost {
+		vote = -1
 	}
+	if ratio > clearRatio && (vote > 0) == (c.votes > 0) {
+		vote *= maxVotes
+	}
+	c.votes = min(max(c.votes+vote, 1-maxVotes), maxVotes)
 	pause := float64(openPause)
 	if c.votes == maxVotes || c.votes == 1-maxVotes {
 		pause = settledPause
 	}
-	const maxRatio = 2 * Lanes // A greater one comes from preemption.
-	c.pause = uint64(pause * float64(items) * min(max(cost/c.scalarCost, c.scalarCost/cost), maxRatio))
+	c.pause = uint64(pause * float64(items) * ratio)
 	groups := int64(items) * int64(sampleTime) / int64(elapsed) / ir.GroupItems
 	c.sample, c.scalarCost = uint32(min(max(groups, 1)*ir.GroupItems, maxSample)), 0
 }

@@ -27,8 +27,7 @@ import (
 	"idlemesh/gpu/device/internal/custom/spmd"
 )
 
-// A Runner runs batches of one kernel's items. It is not safe for concurrent use. Go cannot preempt machine code, so a
-// batch should be short.
+// A Runner runs batches of one kernel's items. It is not safe for concurrent use.
 type Runner interface{ Run(ir.Batch) }
 
 // Lanes is the number of items in a gang. A batch is fastest if it has a multiple of them.
