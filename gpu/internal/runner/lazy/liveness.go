@@ -134,8 +134,7 @@ func (g *Graph) disown() {
 // commands.
 func (g *Graph) findUnreachable() {
 	g.disown()
-	// A collection takes longer for each result that the program keeps, so it is rarer then.
-	if g.uncollectedLen < max(maxUncollectedLen, nodeLen*len(g.resident)) {
+	if g.uncollectedLen < maxUncollectedLen {
 		return
 	}
 	g.collect()

@@ -40,6 +40,7 @@ const (
 	above          conditionCode = 0x7
 	noParity       conditionCode = 0xb
 	less           conditionCode = 0xc
+	greaterOrEqual conditionCode = 0xd
 	lessOrEqual    conditionCode = 0xe
 	greater        conditionCode = 0xf
 	unconditional  conditionCode = 0x10

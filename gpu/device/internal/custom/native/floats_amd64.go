@@ -28,6 +28,9 @@ func scalar(t ir.Type) vexOp {
 
 // float emits a scalar floating-point operation that leaves its result in dst.
 func (g *generator) float(in *ir.Instr, dst register) {
+	if in.Op.IsCommutative() && g.locate(in.A).isMemory { // Only the second source can be in memory.
+		in.A, in.B = in.B, in.A
+	}
 	t, x := g.program.TypeOf(in.Dst), g.read(in.A, xmmA)
 	switch in.Op {
 	case ir.Add, ir.Sub, ir.Mul, ir.Div:

@@ -181,11 +181,16 @@ func (g *generator) compute(in *ir.Instr, dst register) register {
 // condition emits a comparison, and returns the code under which c holds.
 func (g *generator) condition(c ir.Cond) conditionCode {
 	var cc conditionCode
-	switch {
+	switch _, startsWithImmediate := g.immediate(c.X); {
 	case c.Test == ir.Always:
 		return unconditional
 	case g.isFloat(c.X):
 		cc = g.compareFloats(c)
+	case startsWithImmediate:
+		g.arithmetic(opCompare, g.read(c.Y, rcx), c.X)
+		cc = [...]conditionCode{
+			ir.Equal: equal, ir.Less: greater, ir.AtMost: greaterOrEqual, ir.LessU: above, ir.AtMostU: aboveOrEqual,
+		}[c.Test]
 	default:
 		g.arithmetic(opCompare, g.read(c.X, rcx), c.Y)
 		cc = [...]conditionCode{

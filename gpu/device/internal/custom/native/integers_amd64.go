@@ -39,6 +39,8 @@ func (g *generator) twoOperands(in *ir.Instr, dst register) register {
 		g.op(opMultiply, wide, dst, g.locate(y))
 	case in.Op == ir.Add && isImmediate && !first.isMemory && first.base != dst:
 		g.op(opLea, wide, dst, operand{isMemory: true, base: first.base, index: noIndex, displacement: value})
+	case in.Op == ir.Add && !first.isMemory && first.base != dst && !isImmediate && !g.locate(y).isMemory:
+		g.op(opLea, wide, dst, operand{isMemory: true, base: first.base, index: g.locate(y).base})
 	default:
 		g.load(dst, x)
 		g.arithmetic([...]int{ir.Add: opAdd, ir.Sub: opSub, ir.And: opAnd, ir.Or: opOr, ir.Xor: opXor}[in.Op], dst, y)

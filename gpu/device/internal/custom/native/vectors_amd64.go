@@ -41,6 +41,8 @@ const (
 	vexBlendWords    vexOp = 0x010302
 	vexPermute64     vexOp = 0x010300
 	vexShuffle       vexOp = 0x0001c6
+	vexUnpackLow     vexOp = 0x000114 // The next opcode takes the high halves.
+	vexBroadcastQuad vexOp = 0x01021a
 	vexInsertHalf    vexOp = 0x010318
 	vexExtractHalf   vexOp = 0x010319
 	vexBroadcastByte vexOp = 0x010278
@@ -67,6 +69,11 @@ func generateVectors(p *spmd.Program) function {
 		case in.Op == spmd.Declare:
 		case in.Op == spmd.StoreVector:
 			g.long(vexPacked+vexStore, g.readVector(in.B, xmmA), 0, g.address(in))
+		case in.Op == spmd.StoreQuad && in.Lane == upperHalf:
+			g.long(vexExtractHalf, g.readVector(in.B, xmmA), 0, g.address(in))
+			g.bytes(upperHalf)
+		case in.Op == spmd.StoreQuad:
+			g.vex(vexPacked+vexStore, false, g.readVector(in.B, xmmA), 0, g.address(in))
 		case in.Op == spmd.MaskBits:
 			g.long(vexSignBits, g.target(in.Dst), 0, inRegister(g.readVector(in.A, xmmA)))
 			g.write(in.Dst, g.target(in.Dst))
@@ -137,7 +144,9 @@ func packed(t ir.Type) vexOp {
 }
 
 func broadcastOf(size int) vexOp {
-	return [...]vexOp{1: vexBroadcastByte, 2: vexBroadcastHalf, 4: vexBroadcast32, 8: vexBroadcast64}[size]
+	return [...]vexOp{
+		1: vexBroadcastByte, 2: vexBroadcastHalf, 4: vexBroadcast32, 8: vexBroadcast64, spmd.QuadSize: vexBroadcastQuad,
+	}[size]
 }
 
 // computeVector leaves the result of an instruction in dst, which may be xmmA or the register of an operand.
@@ -154,8 +163,10 @@ func (g *generator) computeVector(in *ir.Instr, dst register) {
 	case spmd.LoadVector:
 		op := [...]vexOp{1: vexExtendBytes, 2: vexExtendHalves, 4: vexPacked + vexLoad, 8: vexPacked + vexLoad}[in.Size]
 		g.long(op, dst, 0, g.address(in))
-	case spmd.LoadLane:
+	case spmd.LoadLane, spmd.LoadQuad:
 		g.loadLane(in, dst)
+	case spmd.Zip:
+		g.long(vexUnpackLow+vexOp(in.Lane), dst, g.readVector(in.A, xmmA), g.locate(in.B))
 	case spmd.Compare:
 		g.compareLanes(in.Cond, dst)
 	case spmd.Blend:
@@ -228,11 +239,8 @@ func (g *generator) loadLane(in *ir.Instr, dst register) {
 	}
 	g.long(broadcastOf(int(in.Size)), xmmB, 0, g.address(in))
 	g.long(vexBlendWords, dst, g.readVector(in.B, xmmA), inRegister(xmmB))
-	if g.isWide(in.Dst) {
-		g.bytes(0b11 << (2 * in.Lane))
-	} else {
-		g.bytes(1 << in.Lane)
-	}
+	words := max(in.Size/4, 1)
+	g.bytes((1<<words - 1) << (words * in.Lane))
 }
 
 func (g *generator) compareLanes(c ir.Cond, dst register) {

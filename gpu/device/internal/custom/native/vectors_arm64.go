@@ -47,6 +47,8 @@ const (
 	neonInsertIf      opcode = 0x6ea01c00 // Its second source holds the mask.
 	neonInsertUnless  opcode = 0x6ee01c00
 	neonEvenLanes     opcode = 0x4e801800
+	neonZipLow        opcode = 0x4e803800
+	neonZipHigh       opcode = 0x4e807800
 	neonSumLanes      opcode = 0x4eb1b800
 	neonLeastLane     opcode = 0x4eb1a800
 	neonShiftLeftImm  opcode = 0x4f005400
@@ -74,7 +76,7 @@ func generateVectors(p *spmd.Program) function {
 		for i := range g.program.Code {
 			switch in := &g.program.Code[i]; {
 			case in.Op == spmd.Declare:
-			case in.Op == spmd.StoreVector:
+			case in.Op == spmd.StoreVector, in.Op == spmd.StoreQuad:
 				g.access(in, wholeVector, g.readVector(in.B, spareA))
 			case in.Op == spmd.MaskBits:
 				g.transfer(wholeVector|loads, spareB, frameReg, uint32(laneBits))
@@ -139,8 +141,10 @@ func (g *generator) computeVector(in *ir.Instr, dst register) register {
 			op = neonSplatLane
 		}
 		g.op(op, dst, g.read(in.A, spareA), register(t.Bits()/8))
-	case spmd.LoadVector:
+	case spmd.LoadVector, spmd.LoadQuad:
 		g.loadVector(in, dst)
+	case spmd.Zip:
+		g.op([...]opcode{neonZipLow, neonZipHigh}[in.Lane], dst, g.readVector(in.A, spareA), g.readVector(in.B, spareB))
 	case spmd.LoadLane:
 		g.loadLane(in, dst)
 	case spmd.Compare:

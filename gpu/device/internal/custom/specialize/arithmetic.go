@@ -181,7 +181,40 @@ func (s *pass) arithmetic(t ir.Type, in ir.Instr) ir.Reg {
 	case isNatural && isPowerOfTwo && (in.Op == ir.Div || in.Op == ir.Rem): // The builder makes this one instruction.
 		in.Op++
 	}
+	if moved := s.moveConstantOut(t, in); moved != 0 {
+		s.learn(moved, result)
+		return moved
+	}
 	return s.computeWithin(t, in, result)
+}
+
+// moveConstantOut computes (x+c)+y as (x+y)+c, and (x+c)·k as x·k + c·k. The constant can then meet others, and the
+// indices of neighbouring elements share the rest. It returns zero for any other instruction.
+func (s *pass) moveConstantOut(t ir.Type, in ir.Instr) ir.Reg {
+	factor, hasConstantB := s.ConstValue(in.B)
+	if in.Op == ir.Add && s.addend(in.A) == 0 {
+		in.A, in.B = in.B, in.A
+	}
+	c := s.addend(in.A)
+	switch {
+	case c == 0, in.Op == ir.Add && hasConstantB:
+		return 0
+	case (in.Op == ir.Mul || in.Op == ir.Shl) && hasConstantB:
+		c = ir.Evaluate(in.Op, t, t, c, factor)
+	case in.Op != ir.Add:
+		return 0
+	}
+	in.A = s.Definition(in.A).A
+	return s.With(ir.Add, s.arithmetic(t, in), c)
+}
+
+// addend returns the constant that the instruction of r adds, or zero.
+func (s *pass) addend(r ir.Reg) uint64 {
+	in := s.Definition(r)
+	if c, isConst := s.ConstValue(in.B); isConst && in.Op == ir.Add {
+		return c
+	}
+	return 0
 }
 
 // fitsBelow reports whether all values of a span fit into the low zeros of r.

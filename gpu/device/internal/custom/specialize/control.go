@@ -11,6 +11,7 @@ type edge struct {
 	place     int     // where the path can assign variables
 	condition ir.Cond // holds on the path
 	time      int     // by pass.clock
+	block     int     // by pass.blocks
 	loops     []loop  // those that were open
 	values    []fact  // for each variable that is live at the label
 }
@@ -46,7 +47,7 @@ func (s *pass) forgetSince(time int) {
 }
 
 func (s *pass) addEdge(label uint32, c ir.Cond) {
-	e := edge{place: s.Reserve(), condition: c, time: s.clock, loops: slices.Clone(s.loops)}
+	e := edge{place: s.Reserve(), condition: c, time: s.clock, block: s.blocks, loops: slices.Clone(s.loops)}
 	s.assume(c)
 	for r := range s.live[label].All() {
 		e.values = append(e.values, fact{s.values[r], s.spanOf(s.values[r])})
@@ -87,6 +88,7 @@ func (s *pass) join(label uint32) {
 	}
 	s.isDead, s.delayed = false, nil
 	s.Place(label)
+	s.blocks++
 	edges := s.edges[label]
 	s.forgetSince(edges[0].time)
 	if len(edges) == 1 {
@@ -113,8 +115,11 @@ func (s *pass) merge(edges []edge, index int) ir.Reg {
 		return first
 	}
 	variable := s.newPhi(s.TypeOf(first), canNarrow, all, zeros)
-	for _, e := range edges {
+	for i, e := range edges {
 		value := e.values[index].value
+		if i > 0 && edges[i-1].block == e.block && edges[i-1].values[index].value == value {
+			continue // The path has passed the last edge's assignment.
+		}
 		if canNarrow {
 			value = s.narrowForFree(value)
 		}

@@ -85,6 +85,7 @@ func (s *pass) openLoop(position int) {
 		l.phis = append(l.phis, p)
 	}
 	l.start = len(s.result.Code)
+	s.blocks++
 	s.Emit(ir.Instr{Op: ir.Loop, Imm: l.label})
 	for _, p := range l.phis {
 		s.values[p.source] = s.asType(s.source.TypeOf(p.source), p.variable)

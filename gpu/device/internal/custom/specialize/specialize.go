@@ -101,6 +101,7 @@ type pass struct {
 	isDead  bool      // No path reaches the current instruction.
 	delayed *ir.Instr // a jump without a condition, which is not needed if its label comes next
 	loops   []loop    // the open ones, outermost first
+	blocks  int       // counts the labels and the loops so far
 	effort  int
 
 	guesses                   map[loopVariable]guess
@@ -148,7 +149,9 @@ func (s *pass) instruction(in ir.Instr) {
 		s.stop(in)
 	case ir.Load:
 		s.values[dst] = s.load(t, in)
-	case ir.Store, ir.Accumulate, ir.Return:
+	case ir.Store:
+		s.store(in)
+	case ir.Accumulate, ir.Return:
 		s.Emit(in)
 	default:
 		s.values[dst] = s.compute(t, in)
@@ -176,6 +179,22 @@ func (s *pass) stop(in ir.Instr) {
 	if !s.isDead {
 		s.assume(c.Not())
 	}
+}
+
+// store emits a Store. It merges one that clears a word with one that has cleared the word before, so that a row of
+// 64-bit values is never used in smaller parts.
+func (s *pass) store(in ir.Instr) {
+	position, isConst := s.ConstValue(in.A)
+	clearsWord := in.Size == 4 && in.B == s.Const(ir.I32, 0)
+	if last := len(s.result.Code) - 1; last >= 0 && clearsWord && isConst && position%8 == 4 {
+		earlier := in
+		earlier.A = s.Const(ir.I32, position-4)
+		if s.result.Code[last] == earlier {
+			s.Retract(last)
+			in.A, in.B, in.Size = earlier.A, s.Const(ir.I64, 0), 8
+		}
+	}
+	s.Emit(in)
 }
 
 func (s *pass) load(t ir.Type, in ir.Instr) ir.Reg {

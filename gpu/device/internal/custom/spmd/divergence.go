@@ -138,8 +138,9 @@ func (w *walk) assignment(i int, in *ir.Instr) {
 			continue
 		}
 		w.blends[i], w.isBlended[in.Dst] = true, true
-		if since := w.since[label]; w.source.Code[since].Op == ir.Loop {
-			w.keptFrom[since] = append(w.keptFrom[since], in.Dst)
+		since := w.since[label]
+		if kept := w.keptFrom[since]; w.source.Code[since].Op == ir.Loop && (kept == nil || kept[len(kept)-1] != in.Dst) {
+			w.keptFrom[since] = append(kept, in.Dst)
 		}
 	}
 	before, after := w.shapes[in.Dst], w.shapeOf(i)

@@ -14,6 +14,7 @@ type gang struct {
 	lanes      uint32
 	vectorSize uint32 // in bytes
 	rowSize    uint32
+	rowUnit    uint32 // see rowUnitOf
 
 	// These are offsets in the Stack window of the result.
 	scratch, privateStack, privateRow uint32
@@ -36,6 +37,7 @@ const scratchVectors = 6
 
 func newGang(p *ir.Program, lanes int, rowSize uint32) *gang {
 	g := &gang{source: p, flow: newControlFlow(p), lanes: uint32(lanes), vectorSize: 4 * uint32(lanes), rowSize: rowSize}
+	g.rowUnit = rowUnitOf(p, rowSize)
 	g.out = &Program{Program: *p, Lanes: lanes}
 	g.out.Registers, g.out.Code, g.out.Labels = nil, nil, 0
 	g.consts, g.steps, g.sizes = map[ir.Register]ir.Reg{}, map[ir.Register]vector{}, map[ir.Window]ir.Reg{}

@@ -28,11 +28,16 @@ func sizeOf(t ir.Type) uint32 { return uint32(t.Bits() / 8) }
 // scratchSlot returns the offset of one of the three vectors in the scratch memory.
 func (g *gang) scratchSlot(slot uint32) uint32 { return g.scratch + 2*slot*g.vectorSize }
 
+// storeVector stores all lanes of x in the frame.
+func (g *gang) storeVector(position ir.Reg, offset uint32, x vector) {
+	for half := range uint32(halvesOf(g.typeOf(x[0]))) {
+		g.emit(g.frameStore(position, offset+half*g.vectorSize, x[half]))
+	}
+}
+
 // spill stores a vector in a slot of the scratch memory, and returns its offset.
 func (g *gang) spill(slot uint32, x vector) uint32 {
-	for half := range uint32(halvesOf(g.typeOf(x[0]))) {
-		g.emit(g.frameStore(g.word(0), g.scratchSlot(slot)+half*g.vectorSize, x[half]))
-	}
+	g.storeVector(g.word(0), g.scratchSlot(slot), x)
 	return g.scratchSlot(slot)
 }
 

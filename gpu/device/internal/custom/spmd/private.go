@@ -6,8 +6,8 @@ import (
 	"idlemesh/gpu/device/internal/custom/ir"
 )
 
-// The stacks and the rows of a gang are private memory in the frame. They are interleaved word by word, so an access at
-// a uniform position takes one vector.
+// The stacks and the rows of a gang are private memory in the frame. They are interleaved word by word, or in the
+// units of rowUnitOf, so an access at a uniform position takes whole vectors.
 
 // startOf returns the offset of a private window in the frame.
 func (g *gang) startOf(w ir.Window) uint32 {
@@ -16,6 +16,8 @@ func (g *gang) startOf(w ir.Window) uint32 {
 	}
 	return g.privateRow
 }
+
+func (g *gang) hasWideUnits(w ir.Window) bool { return w == ir.Row && g.rowUnit == 8 }
 
 func (g *gang) logLanes() uint64 { return uint64(bits.TrailingZeros32(g.lanes)) }
 
@@ -52,7 +54,7 @@ func wordsOf(in ir.Instr) (low, high ir.Instr) {
 
 func (b *body) loadPrivate(t ir.Type, in ir.Instr, position value) vector {
 	switch {
-	case in.Size == 8:
+	case in.Size == 8 && !b.hasWideUnits(in.Window):
 		low, high := wordsOf(in)
 		return b.reinterpret(t, b.join(b.loadPrivate(ir.I32, low, position), b.loadPrivate(ir.I32, high, position)))
 	case position.base == 0 || position.stride != 0:
@@ -69,22 +71,22 @@ func (b *body) loadPrivate(t ir.Type, in ir.Instr, position value) vector {
 // storePrivate emits a Store, which only a private window allows.
 func (b *body) storePrivate(in *ir.Instr) {
 	position, stored := b.values[in.A], b.values[in.B].vector
-	if b.typeOf(stored[0]).Bits() == 32 {
-		b.storeWord(*in, position, stored)
+	if b.typeOf(stored[0]).Bits() == 32 || b.hasWideUnits(in.Window) {
+		b.storeUnit(*in, position, stored)
 		return
 	}
 	low, high := b.split(stored)
 	if in.Size < 8 {
-		b.storeWord(*in, position, low)
+		b.storeUnit(*in, position, low)
 		return
 	}
 	first, second := wordsOf(*in)
-	b.storeWord(first, position, low)
-	b.storeWord(second, position, high)
+	b.storeUnit(first, position, low)
+	b.storeUnit(second, position, high)
 }
 
-// storeWord emits a store of at most 4 bytes.
-func (b *body) storeWord(in ir.Instr, position value, stored vector) {
+// storeUnit emits a store that lies within one of the units by which its window is interleaved.
+func (b *body) storeUnit(in ir.Instr, position value, stored vector) {
 	if position.base == 0 || position.stride != 0 {
 		b.eachActiveLane(b.addressesOf(in, position), stored, func(_, address, element ir.Reg) {
 			store := b.frameStore(address, b.startOf(in.Window), element)
@@ -99,42 +101,5 @@ func (b *body) storeWord(in ir.Instr, position value, stored vector) {
 		part := b.apply(ir.Shl, b.filled(ir.I32, 1<<(8*in.Size)-1), shift)
 		stored = b.apply(ir.Or, b.apply(AndNot, old, part), b.apply(ir.And, b.apply(ir.Shl, stored, shift), part))
 	}
-	b.emit(b.frameStore(word.A, word.Imm, b.whereActive(stored, old)[0]))
-}
-
-// copyRows copies the gang's rows to the Row window if commits is set, and otherwise from there.
-func (g *gang) copyRows(commits bool) {
-	private := func(position ir.Reg, offset uint32) ir.Instr {
-		return g.frameAccess(ir.Load, position, g.privateRow+offset, 4)
-	}
-	shared := func(position ir.Reg, offset uint32) ir.Instr {
-		return ir.Instr{Op: ir.Load, Window: ir.Row, Size: 4, A: position, Imm: offset}
-	}
-	transfer := func(isVector bool, from, to ir.Instr) {
-		if !commits {
-			from, to = to, from
-		}
-		to.Op = ir.Store
-		if isVector {
-			from.Op, to.Op = LoadVector, StoreVector
-		}
-		to.B = g.define(ir.I32, isVector, from)
-		g.emit(to)
-	}
-	switch g.rowSize {
-	case 0:
-		return
-	case 4:
-		transfer(true, private(g.word(0), 0), shared(g.firstRow, 0))
-		return
-	}
-	position := g.newVariable(g.word(0))
-	g.repeat(func() ir.Cond {
-		interleaved, plain := g.with(ir.Shl, position, g.logLanes()), g.scalar(ir.Add, position, g.firstRow)
-		for lane := range g.lanes {
-			transfer(false, private(interleaved, 4*lane), shared(plain, lane*g.rowSize))
-		}
-		g.move(position, g.with(ir.Add, position, 4))
-		return g.compare(ir.LessU, position, uint64(g.rowSize))
-	})
+	b.storeVector(word.A, word.Imm, b.whereActive(stored, old))
 }

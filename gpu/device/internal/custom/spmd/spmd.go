@@ -65,6 +65,12 @@ const (
 	LoadLane
 	// StoreVector writes all of the vector B to A+Imm of the Window.
 	StoreVector
+	// LoadQuad is like LoadLane, but Instr.Lane numbers a quad, which it fills.
+	LoadQuad
+	// StoreQuad is like StoreVector, but writes only the quad Instr.Lane.
+	StoreQuad
+	// Zip fills each quad with the lanes of A and B in turn, from the half Instr.Lane of their quads.
+	Zip
 )
 
 // A State holds the arguments and the results of a Program. The groups of items count from its first item.
