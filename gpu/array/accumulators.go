@@ -1,76 +1,90 @@
 package array
 
-import (
-	"math"
-	"slices"
-)
+// An Accumulator is a list of cells that all items of a kernel can change, with the same result in any order: [Sums],
+// [Minima], [Maxima] or [FloatSums].
+//
+// Like a slice, a copy refers to the same cells. They stay on the device between calls of Map, and are not safe for
+// concurrent use outside a kernel.
+type Accumulator interface {
+	// Len returns the number of cells.
+	Len() int
+	// Array returns the present values of the cells, or the error of a Map that has changed them. It does not wait for
+	// the device. A kernel cannot call it.
+	Array() *Array
 
-// Sums is a list of integers to which all items of a kernel can add, as for a histogram. Integer addition has the same
-// result in any order, unlike float addition. Like a slice, a copy refers to the same cells. The cells keep their
-// values between calls of Map, and are not safe for concurrent use outside a kernel.
-type Sums struct{ cells []int64 }
+	state() *cells
+	list() cellList
+	over(*cells) Accumulator // returns an accumulator of the same type
+}
 
-// Minima is a list of integers that all items of a kernel can lower, so that each ends as the least value offered to
-// it. It is copied and shared like [Sums].
-type Minima struct{ cells []int64 }
+// Sums is an [Accumulator] of integers to which items add, as for a histogram.
+type Sums struct{ cells *cells }
 
-// Maxima is a list of integers that all items of a kernel can raise, so that each ends as the greatest value offered to
-// it. It is copied and shared like [Sums].
-type Maxima struct{ cells []int64 }
+// Minima is an [Accumulator] of integers, each of which ends as the least value offered to it.
+type Minima struct{ cells *cells }
+
+// Maxima is an [Accumulator] of integers, each of which ends as the greatest value offered to it.
+type Maxima struct{ cells *cells }
 
 // NewSums returns n cells that are zero.
-func NewSums(n int) Sums { return Sums{make([]int64, n)} }
+func NewSums(n int) Sums { return Sums{newCells(sumList, n)} }
 
 // NewMinima returns n cells that are math.MaxInt64.
-func NewMinima(n int) Minima { return Minima{slices.Repeat([]int64{math.MaxInt64}, n)} }
+func NewMinima(n int) Minima { return Minima{newCells(minimumList, n)} }
 
 // NewMaxima returns n cells that are math.MinInt64.
-func NewMaxima(n int) Maxima { return Maxima{slices.Repeat([]int64{math.MinInt64}, n)} }
+func NewMaxima(n int) Maxima { return Maxima{newCells(maximumList, n)} }
 
 // Add adds value to a cell. The sum wraps around on overflow.
-func (s Sums) Add(cell int, value int64) { s.cells[cell] += value }
+func (s Sums) Add(cell int, value int64) { s.cells.inModule()[cell] += value }
 
 // Lower lowers a cell to the value, if that is less.
-func (m Minima) Lower(cell int, value int64) { m.cells[cell] = min(m.cells[cell], value) }
+func (m Minima) Lower(cell int, value int64) {
+	cells := m.cells.inModule()
+	cells[cell] = min(cells[cell], value)
+}
 
 // Raise raises a cell to the value, if that is greater.
-func (m Maxima) Raise(cell int, value int64) { m.cells[cell] = max(m.cells[cell], value) }
-
-// Len returns the number of cells.
-func (s Sums) Len() int { return len(s.cells) }
-
-// Len returns the number of cells.
-func (m Minima) Len() int { return len(m.cells) }
-
-// Len returns the number of cells.
-func (m Maxima) Len() int { return len(m.cells) }
-
-// Int64s returns a copy of the cells. A kernel cannot call it.
-func (s Sums) Int64s() []int64 { return slices.Clone(s.cells) }
-
-// Int64s returns a copy of the cells. A kernel cannot call it.
-func (m Minima) Int64s() []int64 { return slices.Clone(m.cells) }
-
-// Int64s returns a copy of the cells. A kernel cannot call it.
-func (m Maxima) Int64s() []int64 { return slices.Clone(m.cells) }
-
-// A kernel launch has one list of cells for each type of accumulator. These constants index those lists.
-const (
-	sumList = iota
-	minimumList
-	maximumList
-	listCount
-)
-
-// cellsOf returns the cells of a Sums, Minima or Maxima, and the index of the launch's list that takes them.
-func cellsOf(x any) (cells []int64, list int, ok bool) {
-	switch x := x.(type) {
-	case Sums:
-		return x.cells, sumList, true
-	case Minima:
-		return x.cells, minimumList, true
-	case Maxima:
-		return x.cells, maximumList, true
-	}
-	return nil, 0, false
+func (m Maxima) Raise(cell int, value int64) {
+	cells := m.cells.inModule()
+	cells[cell] = max(cells[cell], value)
 }
+
+// Len implements [Accumulator].
+func (s Sums) Len() int { return s.cells.len() }
+
+// Len implements [Accumulator].
+func (m Minima) Len() int { return m.cells.len() }
+
+// Len implements [Accumulator].
+func (m Maxima) Len() int { return m.cells.len() }
+
+// Array implements [Accumulator].
+func (s Sums) Array() *Array { return s.cells.array() }
+
+// Array implements [Accumulator].
+func (m Minima) Array() *Array { return m.cells.array() }
+
+// Array implements [Accumulator].
+func (m Maxima) Array() *Array { return m.cells.array() }
+
+// Int64s returns a copy of the cells. It panics with the error of their Array. A kernel cannot call it.
+func (s Sums) Int64s() []int64 { return s.cells.int64s() }
+
+// Int64s is like [Sums.Int64s].
+func (m Minima) Int64s() []int64 { return m.cells.int64s() }
+
+// Int64s is like [Sums.Int64s].
+func (m Maxima) Int64s() []int64 { return m.cells.int64s() }
+
+func (s Sums) state() *cells   { return s.cells }
+func (m Minima) state() *cells { return m.cells }
+func (m Maxima) state() *cells { return m.cells }
+
+func (Sums) list() cellList   { return sumList }
+func (Minima) list() cellList { return minimumList }
+func (Maxima) list() cellList { return maximumList }
+
+func (Sums) over(c *cells) Accumulator   { return Sums{c} }
+func (Minima) over(c *cells) Accumulator { return Minima{c} }
+func (Maxima) over(c *cells) Accumulator { return Maxima{c} }

@@ -143,7 +143,7 @@ func (a *Array) Square() *Array {
 			x = x.as(Int8)
 		}
 		square := x.Mul(x)
-		if x.dtype.isInteger() && square.Err() == nil && square.bounds != x.dtype.limits() {
+		if x.dtype.isInteger() && square.failure() == nil && square.bounds != x.dtype.limits() {
 			square.bounds.low = 0
 		}
 		return square

@@ -45,7 +45,7 @@ func (a *Array) DType() DType { return a.dtype }
 // Shape returns the lengths of the axes. For a failed array it panics with the array's error, because an empty shape
 // would only cause an index panic that hides the cause.
 func (a *Array) Shape() []int {
-	if err := a.Err(); err != nil {
+	if err := a.failure(); err != nil {
 		panic(err)
 	}
 	return append([]int{}, a.shape()...)
@@ -53,7 +53,7 @@ func (a *Array) Shape() []int {
 
 // Dim returns the length of an axis, or zero for a failed array. Like a slice's index, a wrong axis panics.
 func (a *Array) Dim(axis int) (n int) {
-	if a.Err() != nil {
+	if a.failure() != nil {
 		return 0
 	}
 	if err := catch(func() { n = a.shape()[a.axis(axis)] }); err != nil {
@@ -64,7 +64,7 @@ func (a *Array) Dim(axis int) (n int) {
 
 // Size returns the number of elements, or zero for a failed array.
 func (a *Array) Size() int {
-	if a.Err() != nil {
+	if a.failure() != nil {
 		return 0
 	}
 	return count(a.shape())
@@ -77,7 +77,7 @@ func (a *Array) tensor() *lazy.Tensor {
 }
 
 func (a *Array) shape() []int {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	return a.re.Shape()
 }
 
@@ -107,7 +107,7 @@ func (a *Array) axes(list []int) (resolved []int) {
 
 // each applies f, which may only move or select elements, to every part of a. An untyped array stays so.
 func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	out := &Array{dtype: a.dtype, typing: min(a.typing, untyped), bounds: a.bounds, re: f(a.re)}
 	if a.im != nil {
 		out.im = f(a.im)
@@ -120,7 +120,7 @@ func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
 // arrays are.
 func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
 	for _, a := range arrays {
-		abort.On(a.Err())
+		abort.On(a.failure())
 	}
 	out := &Array{dtype: resultType(arrays...), typing: untyped, bounds: arrays[0].bounds}
 	isWide := false // Some untyped number has more digits than a float32.

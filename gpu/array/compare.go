@@ -63,7 +63,7 @@ func (a *Array) GreaterEqual(x Operand) *Array { return compare(kernel.LessOrEqu
 
 // IsNaN returns where a is NaN.
 func (a *Array) IsNaN() *Array {
-	if a.Err() == nil && a.dtype.isWhole() {
+	if a.failure() == nil && a.dtype.isWhole() {
 		return Full(false, a.shape()...).settled()
 	}
 	return a.NotEqual(a)
@@ -82,7 +82,7 @@ func (a *Array) IsFinite() *Array {
 	if !a.isReal() {
 		return a.Real().IsFinite().And(a.Imag().IsFinite())
 	}
-	if a.Err() == nil && a.dtype.isWhole() {
+	if a.failure() == nil && a.dtype.isWhole() {
 		return Full(true, a.shape()...).settled()
 	}
 	return a.Abs().Less(math.Inf(1))

@@ -24,7 +24,7 @@ func (a *Array) Widen(t DType) *Array { return a.AsType(t) }
 
 // as returns a typed array with the elements of a.
 func (a *Array) as(t DType) *Array {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	storage := t.storage()
 	switch {
 	case t == a.dtype && a.typing == typed:

@@ -26,9 +26,20 @@ func (e *Error) Unwrap() error { return e.Err }
 
 var errUnset = errors.New("the array has not been assigned; create it with a function such as Zeros or Load")
 
-// Err returns the first error of the operations that have led to a. It does not run them, so a lack of device memory
-// shows only later.
+// Err returns the first error of the operations that have led to a. It runs them only if one is a Map, so a lack of
+// device memory may show only later.
 func (a *Array) Err() error {
+	if err := a.failure(); err != nil {
+		return err
+	}
+	if err := a.re.Err(); err != nil || a.im == nil {
+		return located(err)
+	}
+	return located(a.im.Err())
+}
+
+// failure returns the error that is known without running anything.
+func (a *Array) failure() error {
 	if a == nil || a.err == nil && a.re == nil {
 		return errUnset
 	}
@@ -47,7 +58,7 @@ func try(operation func() *Array) (result *Array) {
 // in which case the operation does not run.
 func (a *Array) then(operation func() *Array) *Array {
 	return try(func() *Array {
-		abort.On(a.Err())
+		abort.On(a.failure())
 		return operation()
 	})
 }
@@ -85,4 +96,16 @@ func locate(err error) *Error {
 		callee = caller
 	}
 	return located
+}
+
+// A callSite is the place of a call whose error shows only later.
+type callSite struct {
+	op      string
+	counter [1]uintptr
+}
+
+// Locate implements lazy.Origin.
+func (s *callSite) Locate(err error) error {
+	caller, _ := runtime.CallersFrames(s.counter[:]).Next()
+	return &Error{File: path.Base(caller.File), Line: caller.Line, Op: s.op, Err: err}
 }

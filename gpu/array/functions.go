@@ -90,14 +90,14 @@ func (a *Array) Round() *Array { return a.round(kernel.Round) }
 
 // Trunc rounds towards zero.
 func (a *Array) Trunc() *Array {
-	if a.Err() == nil && a.dtype.isWhole() {
+	if a.failure() == nil && a.dtype.isWhole() {
 		return a.settled()
 	}
 	return Where(a.Less(0), a.Ceil(), a.Floor())
 }
 
 func (a *Array) round(f kernel.Function) *Array {
-	if a.Err() == nil && a.dtype.isWhole() {
+	if a.failure() == nil && a.dtype.isWhole() {
 		return a.settled()
 	}
 	return a.apply(f)

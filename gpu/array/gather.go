@@ -32,7 +32,7 @@ func (a *Array) gather(axis int, positions *Array) *Array {
 
 // indices returns integers that fit in 32 bits in a type that the kernels take as positions.
 func (a *Array) indices() *lazy.Tensor {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	if a.re.DType() == kernel.I64 {
 		return a.re
 	}
@@ -41,7 +41,7 @@ func (a *Array) indices() *lazy.Tensor {
 
 // asPositions converts booleans, which would otherwise be a mask.
 func (a *Array) asPositions() *Array {
-	if a.Err() == nil && a.dtype == Bool {
+	if a.failure() == nil && a.dtype == Bool {
 		return a.as(Int32)
 	}
 	return a
@@ -87,7 +87,7 @@ func (a *Array) Nonzero() *Array {
 func (a *Array) OneHot(n int) *Array {
 	return a.then(func() *Array {
 		isHot := a.checkedPositions(n).fromStart(n).ExpandDims(-1).Equal(Arange(count([]int{n})))
-		abort.On(isHot.Err())
+		abort.On(isHot.failure())
 		return isHot.as(Float32)
 	})
 }

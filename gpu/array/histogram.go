@@ -64,7 +64,7 @@ func (a *Array) Histogram(edges *Array) *Array {
 // WeightedHistogram is like Histogram, but adds the weight of each element. The sums have the type of the weights.
 func (a *Array) WeightedHistogram(weights, edges *Array) *Array {
 	return a.then(func() *Array {
-		abort.On(weights.Err())
+		abort.On(weights.failure())
 		if weights.Size() > 0 {
 			weights.refuseBooleans()
 		}

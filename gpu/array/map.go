@@ -1,10 +1,10 @@
 package array
 
 import (
+	"math"
 	"reflect"
 	"runtime"
 	"slices"
-	"strings"
 
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
@@ -27,30 +27,52 @@ import (
 //
 //   - A number takes an array, an [Iota] or a Go slice, of which each item gets one element, or a Go number.
 //   - An array or a struct of numbers takes the same, with its elements or fields in the last axes of an array.
+//   - A pointer to one of those takes the same. Its final value is a result, which precedes those that are returned.
 //   - A slice or a string takes an array, a Go slice or a string, all of which every item can read.
-//   - [Sums], [Minima] and [Maxima] take themselves.
+//   - An [Accumulator] or a [List] takes itself.
 //
-// The shapes of the first two kinds broadcast to that of the items. An array is converted to its parameter's type
-// unless that would truncate a float, and integers must fit.
+// The shapes of the first three kinds broadcast to that of the items. An array is converted to its parameter's type
+// unless that would truncate a float, and integers must fit. A kernel without a result gives an array that carries only
+// the error.
 //
-// Map waits for the device. If an item panics or does not end, the error names it and its line. Outside the sandbox,
-// Map calls the function itself, so "go test" and debuggers work.
+// Like other operations, Map runs when a value is read. If an item panics or does not end, the error names it and its
+// line, and also fails the Maps that were called between this one and that read. Outside the sandbox, Map calls the
+// function itself at once, so "go test" and debuggers work.
 func Map(kernel any, args ...any) *Array {
+	site := callSite{op: "Map"}
+	runtime.Callers(2, site.counter[:])
 	return try(func() *Array {
-		m := newMapping(kernel)
-		if n := m.function.Type().NumOut(); n != 1 {
+		m := mapping{signature: signatureOf(kernel), site: site}
+		defer m.release()
+		if n := len(m.results); n > 1 {
 			abort.Errorf("kernel %s has %d results; use MapAll", m.name, n)
 		}
-		return m.run(args)[0]
+		rows := m.run(args)
+		m.commit()
+		if len(m.results) == 0 {
+			return newArray(Bool, rows)
+		}
+		return m.extract(rows, 0)
 	})
 }
 
-// MapAll runs a kernel with any number of results, including none, and returns an array for each result. With an error,
-// each of those is a failed array. [Map] describes kernels and their arguments.
+// MapAll runs a kernel with any number of results, waits for it, and returns an array for each result. With an error,
+// each of those is a failed array, and the accumulators are unchanged. [Map] describes kernels and their arguments.
 func MapAll(kernel any, args ...any) (results []*Array, err error) {
-	err = catch(func() { results = newMapping(kernel).run(args) })
+	m := mapping{site: callSite{op: "MapAll"}}
+	runtime.Callers(2, m.site.counter[:])
+	err = catch(func() {
+		m.signature = signatureOf(kernel)
+		defer m.release()
+		rows := m.run(args)
+		abort.On(rows.Err())
+		m.commit()
+		for i := range m.results {
+			results = append(results, m.extract(rows, i))
+		}
+	})
 	if f := reflect.ValueOf(kernel); err != nil && f.Kind() == reflect.Func {
-		results = slices.Repeat([]*Array{{err: err}}, f.Type().NumOut())
+		results = slices.Repeat([]*Array{{err: err}}, countResults(f.Type()))
 	}
 	return results, err
 }
@@ -64,114 +86,192 @@ type Positions struct{ shape []int }
 // no memory. Iota(height, 1) and Iota(width) give each pixel its row and its column.
 func Iota(shape ...int) Positions { return Positions{slices.Clone(shape)} }
 
-// A mapping is one call of Map: an own kernel with its arguments and the layout of its results.
+// A mapping is one call of Map.
 type mapping struct {
-	name      string
-	function  reflect.Value
-	arguments []*argument
+	*signature
+	site      callSite
+	arguments []argument
+	borrowed  *[]argument
 	shape     []int // of the items
-	results   []result
-	rowSize   int
-	// cells has one list for each type of accumulator, which concatenates the cells of all arguments of that type.
-	cells [listCount][]int64
+	cells     cellLayout
+	changed   *lazy.Tensor // the cells after the call
 }
 
-// A result locates one return value of the kernel within a row, the bytes in which an item stores all its results.
-type result struct {
-	elementLayout
-	offset int
+// run converts and broadcasts the arguments, and launches the kernel. It returns the rows, in which each item has
+// stored its results.
+func (m *mapping) run(args []any) *lazy.Tensor {
+	if len(args) != len(m.parameters) {
+		abort.Errorf("kernel %s takes %d arguments, not %d", m.name, len(m.parameters), len(args))
+	}
+	m.take(args)
+	if count(m.shape) == 0 {
+		dtype, shape := m.rowsType()
+		return graph().Zeros(dtype, shape...)
+	}
+	for i := range m.arguments {
+		m.arguments[i].broadcast(m.shape)
+	}
+	if m.lists > 0 {
+		m.countRows()
+	}
+	rows := m.launch()
+	if !isDeferred {
+		abort.On(rows.Err())
+	}
+	return rows
 }
 
-// newMapping checks that kernel is a plain top-level function whose results arrays can hold, and lays out the results.
-func newMapping(kernel any) *mapping {
-	f := reflect.ValueOf(kernel)
-	if f.Kind() != reflect.Func || f.IsNil() {
-		abort.Errorf("the first argument is a function that is marked //idlemesh:kernel, not %T", kernel)
-	}
-	symbol := symbolOf(f)
-	_, name, _ := strings.Cut(symbol[strings.LastIndexByte(symbol, '/')+1:], ".")
-	if strings.ContainsAny(name, ".[") || f.Type().IsVariadic() {
-		abort.Errorf("%s is a function literal, a method, generic or variadic; call it from a plain top-level function "+
-			"that is marked //idlemesh:kernel", symbol)
-	}
-	m := &mapping{name: strings.TrimPrefix(symbol, "main."), function: f}
-	for typ := range f.Type().Outs() {
-		layout, ok := layoutOf(typ)
-		if !ok {
-			abort.Errorf("kernel %s returns %v, which no array holds; return numbers, or arrays or structs whose numbers "+
-				"all have one type", m.name, typ)
-		}
-		m.results = append(m.results, result{layout, m.rowSize})
-		m.rowSize += ceilDiv(int(typ.Size()), wordSize) * wordSize
-	}
-	return m
-}
-
-// symbolOf returns the name of a function. It avoids runtime.FuncForPC, which names the callee if the function begins
-// with an inlined call.
-func symbolOf(function reflect.Value) string {
-	frames := runtime.CallersFrames([]uintptr{function.Pointer(), 0}) // Outer frames appear only if another PC follows.
-	for {
-		frame, more := frames.Next()
-		if frame.Func != nil || !more {
-			return frame.Function
-		}
-	}
-}
-
-// run converts and broadcasts the arguments, launches the kernel, copies the accumulators back to the caller, and
-// returns an array for each of the kernel's results.
-func (m *mapping) run(args []any) (results []*Array) {
-	typ := m.function.Type()
-	if len(args) != typ.NumIn() {
-		abort.Errorf("kernel %s takes %d arguments, not %d", m.name, typ.NumIn(), len(args))
-	}
-	for i, x := range args {
+// take checks the arguments, and finds the shape of the items.
+func (m *mapping) take(args []any) {
+	for _, x := range args {
 		if a, ok := x.(*Array); ok {
-			abort.On(a.Err())
-		}
-		if err := abort.Catch(func() { m.addArgument(typ.In(i), x) }); err != nil {
-			abort.Errorf("argument %d of kernel %s: %w", i+1, m.name, err)
+			abort.On(a.failure())
 		}
 	}
-	items := count(m.shape)
-	rows := graph().Empty(kernel.U32, items, m.rowSize/wordSize)
-	if items > 0 {
-		for _, arg := range m.arguments {
-			arg.broadcast(m.shape)
+	if spare := m.spare.Swap(nil); spare != nil {
+		m.arguments, m.borrowed = *spare, spare
+	} else {
+		m.arguments = make([]argument, len(args))
+		m.borrowed = new(m.arguments)
+	}
+	i := 0
+	if err := abort.Catch(func() {
+		for ; i < len(args); i++ {
+			arg := &m.arguments[i]
+			arg.take(&m.parameters[i], args[i])
+			if len(m.shape) == 0 {
+				m.shape = arg.shape
+			} else if len(arg.shape) > 0 && !slices.Equal(m.shape, arg.shape) {
+				m.shape = host.Broadcast(m.shape, arg.shape)
+			}
+			if arg.source == fromCells {
+				m.cells.add(arg.cells)
+			}
+			if arg.list != nil && slices.ContainsFunc(m.arguments[:i], func(a argument) bool { return a.list == arg.list }) {
+				abort.Errorf("the list is also an earlier argument; pass it once")
+			}
 		}
-		m.launch(rows)
+	}); err != nil {
+		abort.Errorf("argument %d of kernel %s: %w", i+1, m.name, err)
 	}
-	for _, arg := range m.arguments {
-		copy(arg.cells, m.cells[arg.list][arg.firstCell:])
-	}
-	for _, r := range m.results {
-		results = append(results, r.extract(rows, m.shape))
-	}
-	return results
 }
 
-// addArgument adds the argument x for the next parameter, and broadcasts the shape of the items with its shape. An
-// accumulator that is passed twice shares one range of cells.
-func (m *mapping) addArgument(parameter reflect.Type, x any) {
-	arg := newArgument(parameter, x)
-	m.shape = host.Broadcast(m.shape, arg.shape)
-	if arg.source == fromCells {
-		same := slices.IndexFunc(m.arguments, func(other *argument) bool {
-			return len(arg.cells) > 0 && len(other.cells) > 0 && &arg.cells[0] == &other.cells[0]
-		})
-		if same >= 0 {
-			arg.firstCell = m.arguments[same].firstCell
-		} else {
-			arg.firstCell = len(m.cells[arg.list])
-			m.cells[arg.list] = append(m.cells[arg.list], arg.cells...)
-		}
+// release leaves the memory of the arguments to the kernel's next call.
+func (m *mapping) release() {
+	clear(m.arguments)
+	if m.borrowed != nil {
+		m.spare.Store(m.borrowed)
 	}
-	m.arguments = append(m.arguments, arg)
 }
 
-// extract returns the array of one return value, given the result rows of all items and the items' shape.
-func (r result) extract(rows *lazy.Tensor, items []int) *Array {
+// rowsType returns the type and the shape of the rows. If they hold just one result, they are its elements.
+func (m *mapping) rowsType() (kernel.DType, []int) {
+	switch {
+	case m.rowSize == 0:
+		return kernel.U8, nil
+	case m.isDirect:
+		r := &m.results[0]
+		if len(r.axes) == 0 {
+			return r.dtype.storage(), m.shape
+		}
+		return r.dtype.storage(), slices.Concat(m.shape, r.axes)
+	}
+	return kernel.U32, []int{count(m.shape), m.rowSize / wordSize}
+}
+
+// A placedPlan saves a launch an allocation.
+type placedPlan struct {
+	lazy.LaunchPlan
+	callSite
+}
+
+// launch adds the launch to the graph, and returns its rows.
+func (m *mapping) launch() *lazy.Tensor {
+	items, placed := count(m.shape), &placedPlan{callSite: m.site}
+	call := &placed.LaunchPlan
+	call.Kernel, call.Origin = m.signature, &placed.callSite
+	call.Items, call.RowSize, call.KeepsRows = uint32(items), uint32(m.rowSize), m.pointers > 0
+	call.Arguments = make([]kernel.Argument, 0, 2*len(m.arguments))
+	tensors := make([]*lazy.Tensor, 0, 8) // A constant capacity keeps it off the heap.
+	for i := range m.arguments {
+		arg := &m.arguments[i]
+		source, detail := arg.encode(&m.cells, items)
+		call.Arguments = append(call.Arguments, source, detail)
+		if source.Type == kernel.InputArgument {
+			tensors = append(tensors, arg.tensor)
+		}
+	}
+	if call.KeepsRows {
+		tensors = append(tensors, m.firstRows())
+	}
+	dtype, shape := m.rowsType()
+	cells := m.cells.join(&call.Map)
+	if cells == nil {
+		return graph().Launch(call, dtype, shape, tensors...)
+	}
+	rows, changed := graph().LaunchWithCells(call, dtype, shape, cells, tensors...)
+	m.changed = changed
+	return rows
+}
+
+// firstRows returns the bytes with which the rows start: the targets of the pointers, and zeros.
+func (m *mapping) firstRows() *lazy.Tensor {
+	items, parts, end := count(m.shape), []*lazy.Tensor{}, 0
+	for i := range m.arguments {
+		if arg := &m.arguments[i]; arg.isPointer && m.isDirect {
+			return arg.tensor
+		} else if arg.isPointer {
+			r := m.results[len(parts)/2]
+			parts = append(parts, graph().Zeros(kernel.U8, items, r.offset-end))
+			parts = append(parts, arg.tensor.Reinterpret(kernel.U8, items, r.size()))
+			end = r.offset + r.size()
+		}
+	}
+	return lazy.Concat(1, append(parts, graph().Zeros(kernel.U8, items, m.rowSize-end))...)
+}
+
+// countRows runs the items without any effect, and learns how many rows each appends to each list. It then gives the
+// lists the cells that take those rows.
+func (m *mapping) countRows() {
+	rows, counter := m.launch(), m.rowSize/wordSize-m.lists
+	for i := range m.arguments {
+		arg := &m.arguments[i]
+		if arg.source != fromList {
+			continue
+		}
+		counts := newArray(Uint32, rows.Range(1, counter, counter+1)).Reshape(-1).as(Int64)
+		ends := counts.CumSum(0)
+		total := ends.At(-1).readAs[int64](0, 1)[0]
+		if total > math.MaxInt32/int64(arg.element.Size()) {
+			abort.Errorf("kernel %s appends %d rows to argument %d, which exceed 2 GiB", m.name, total, i+1)
+		}
+		arg.length, arg.tensor = int(total), ends.Sub(counts).as(Int32).tensor()
+		arg.cells = &cells{length: ceilDiv(int(total)*int(arg.element.Size()), cellSize)}
+		m.cells.add(arg.cells)
+		counter++
+	}
+}
+
+// commit gives the accumulators and the lists what the items have made of them.
+func (m *mapping) commit() {
+	if m.changed == nil {
+		return
+	}
+	m.cells.commit(m.changed)
+	for i := range m.arguments {
+		if arg := &m.arguments[i]; arg.source == fromList && arg.length > 0 {
+			size := int(arg.element.Size())
+			*arg.list = append(*arg.list, arg.cells.tensor().Reinterpret(kernel.U8, arg.length, size))
+		}
+	}
+}
+
+// extract returns the array of one result.
+func (m *mapping) extract(rows *lazy.Tensor, index int) *Array {
+	r := &m.results[index]
+	if m.isDirect {
+		return newArray(r.dtype, rows)
+	}
 	columns := rows.Range(1, r.offset/wordSize, ceilDiv(r.offset+r.size(), wordSize))
-	return r.decode(columns, slices.Concat(items, r.axes))
+	return r.decode(columns, slices.Concat(m.shape, r.axes))
 }

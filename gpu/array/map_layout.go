@@ -8,10 +8,12 @@ import (
 	"idlemesh/gpu/internal/runner/lazy"
 )
 
-// An elementLayout says how an array holds the values of a Go type whose numbers are all of one kind.
+// An elementLayout says how an array holds the values of a Go type that consists of numbers.
 type elementLayout struct {
-	number reflect.Type
-	axes   []int // that one value takes
+	dtype DType
+	axes  []int // that one value takes
+	// isMixed says that the numbers have several types, so that the array holds their bytes.
+	isMixed bool
 }
 
 func isInteger(t reflect.Type) bool { return t.Kind() >= reflect.Int && t.Kind() <= reflect.Uintptr }
@@ -32,46 +34,61 @@ func isPlain(t reflect.Type) bool {
 	return t.Kind() >= reflect.Bool && t.Kind() <= reflect.Complex128
 }
 
-// layoutOf gives an axis to each level of a Go array, and one to all numbers of a struct.
-func layoutOf(t reflect.Type) (layout elementLayout, ok bool) {
+// layoutOf gives an axis to each level of a Go array, and one to all numbers of a struct. The type must be plain.
+func layoutOf(t reflect.Type) elementLayout {
 	switch t.Kind() {
 	case reflect.Array:
-		layout, ok = layoutOf(t.Elem())
-		return elementLayout{layout.number, slices.Concat([]int{t.Len()}, layout.axes)}, ok && t.Len() > 0
+		layout := layoutOf(t.Elem())
+		layout.axes = slices.Concat([]int{t.Len()}, layout.axes)
+		return layout
 	case reflect.Struct:
+		bytes := elementLayout{Uint8, []int{int(t.Size())}, true}
+		layout := bytes
 		for field := range t.Fields() {
-			part, ok := layoutOf(field.Type)
-			if !ok || layout.number != nil && layout.number.Kind() != part.number.Kind() {
-				return elementLayout{}, false
+			part := layoutOf(field.Type)
+			if part.isMixed || field.Index[0] > 0 && part.dtype != layout.dtype {
+				return bytes
 			}
-			layout = elementLayout{part.number, []int{int(t.Size() / part.number.Size())}}
+			layout = elementLayout{dtype: part.dtype, axes: []int{int(t.Size()) / part.numberSize()}}
 		}
-		return layout, layout.number != nil
+		return layout
 	case reflect.Complex128:
-		return elementLayout{reflect.TypeFor[float64](), []int{2}}, true
+		return elementLayout{dtype: Float64, axes: []int{2}}
 	}
-	return elementLayout{number: t}, isPlain(t)
+	return elementLayout{dtype: dtypeOfGo(t)}
 }
 
-// size returns the bytes of one value.
-func (l elementLayout) size() int { return count(l.axes) * int(l.number.Size()) }
+func (l *elementLayout) numberSize() int { return l.dtype.parts() * l.dtype.width() }
 
-// encode returns the elements of an array as Go lays them out.
-func (l elementLayout) encode(a *Array) *lazy.Tensor {
-	t := dtypeOfGo(l.number)
-	switch {
+// size returns the bytes of one value.
+func (l *elementLayout) size() int { return count(l.axes) * l.numberSize() }
+
+// outerShape returns the shape of an array without the axes of its values, which have a type.
+func (l *elementLayout) outerShape(a *Array, t reflect.Type) []int {
+	outer := a.rank() - len(l.axes)
+	if outer < 0 || !slices.Equal(a.shape()[outer:], l.axes) {
+		abort.Errorf("%v needs an array whose shape ends with %v, not one of shape %v", t, l.axes, a.shape())
+	}
+	return a.shape()[:outer]
+}
+
+// encodeArray returns the elements of an array as Go lays them out.
+func (l *elementLayout) encodeArray(a *Array) *lazy.Tensor {
+	switch t := l.dtype; {
+	case l.isMixed && a.dtype != t:
+		abort.Errorf("a struct whose numbers have several types needs its bytes, as from Map or FromStructs, not %v", a.dtype)
 	case t.isInteger() && a.dtype.isWhole():
 		return a.fitted(t).elements()
 	case a.dtype.kind() > t.kind():
-		abort.Errorf("the parameter takes %v, which would change an array of %v; convert that with AsType", l.number, a.dtype)
+		abort.Errorf("the parameter takes %v, which would change an array of %v; convert that with AsType", t, a.dtype)
 	}
-	return a.as(t).elements()
+	return a.as(l.dtype).elements()
 }
 
-// decode undoes encode. Each row of words starts with one Go value, and the result is an array with the given shape.
-func (l elementLayout) decode(rows *lazy.Tensor, shape []int) *Array {
-	t := dtypeOfGo(l.number)
-	numbers := rows.Reinterpret(t.storage(), rows.Shape()[0], rows.Shape()[1]*wordSize/t.width())
+// decode undoes encodeArray. Each row starts with one Go value, and the result is an array with the given shape.
+func (l *elementLayout) decode(rows *lazy.Tensor, shape []int) *Array {
+	t := l.dtype
+	numbers := rows.Reinterpret(t.storage(), rows.Shape()[0], rows.Shape()[1]*rows.DType().ElementSize()/t.width())
 	numbers = numbers.Range(1, 0, l.size()/t.width())
 	return fromElements(t, numbers.Reshape(numbers.Len())).Reshape(shape...)
 }

@@ -23,9 +23,11 @@ func lookUp(i uint8, table []float32) float32 { return table[i] }
 
 func norm(v [3]float32) float32 { return v[0] }
 
-func takesPointer(*int) int { return 0 }
+func takesPointer(*[]int) int { return 0 }
 
 func returnsSlice(int) []int { return nil }
+
+func pair(x *int) int { return *x }
 
 func countAndFail(i int, sums array.Sums) { sums.Add(i, 1) }
 
@@ -45,9 +47,10 @@ func TestMapErrors(t *testing.T) {
 		"not nil":                                 array.Map(lookUp, nil, table),
 		`shape ends with \[3\]`:                   array.Map(norm, array.Zeros(3, 2)),
 		"cannot reshape":                          array.Map(norm, array.Zeros(3).Reshape(2)),
-		`has the type \*int`:                      array.Map(takesPointer, 1),
+		`has the type \*\[\]int`:                  array.Map(takesPointer, 1),
 		"which no array holds":                    array.Map(returnsSlice, 1),
-		"has 0 results; use MapAll":               array.Map(countAndFail, 1, array.NewSums(1)),
+		"has 2 results; use MapAll":               array.Map(pair, 1),
+		"has not been created":                    array.Map(countAndFail, 1, array.Sums{}),
 		"is a function literal":                   array.Map(func(int) int { return 0 }, 1),
 		"first argument is a function":            array.Map(7),
 	} {

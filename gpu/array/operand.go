@@ -31,7 +31,7 @@ const (
 func toArray(x Operand) *Array {
 	switch x := x.(type) { // These common types need no reflection.
 	case *Array:
-		abort.On(x.Err())
+		abort.On(x.failure())
 		return x
 	case int:
 		return number(Int64, uint64(x))
@@ -158,7 +158,7 @@ func (a *Array) requireFit(other *Array) {
 
 // pair converts a and an operand to their common type.
 func (a *Array) pair(x Operand) (left, right *Array) {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	b := toArray(x)
 	if a.dtype == b.dtype {
 		return a, b

@@ -7,14 +7,14 @@ import (
 	"idlemesh/gpu/internal/runner/abort"
 )
 
-// Eval submits the work that the arrays still need, and returns their first error. It does not wait for the device.
+// Eval submits the work that the arrays still need, and returns their first error. It waits only for a Map.
 //
 // Reading an array does that too. Call Eval at the end of a module's step, so that the step's snapshot holds its
 // results, and write_outputs need not compute them.
 func Eval(arrays ...*Array) error {
 	return catch(func() {
 		for _, a := range arrays {
-			abort.On(a.Err())
+			abort.On(a.failure())
 			a.re.Eval()
 			if a.im != nil {
 				a.im.Eval()
@@ -78,7 +78,7 @@ func (a *Array) readAll[T goReal]() (elements []T, err error) {
 
 // readAs converts the elements of a real array. An untyped array keeps the digits that T can hold.
 func (a *Array) readAs[T goReal](start, n int) []T {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	a.requireReal()
 	data := alignedBytes(n * a.re.DType().ElementSize())
 	a.re.Read(start, data)

@@ -127,7 +127,7 @@ func (s *selection) pick(positions *Array, lengths []int) {
 // checkedPositions aborts unless all elements are positions on an axis of length n. It waits for the device only if the
 // bounds leave that open.
 func (a *Array) checkedPositions(n int) *Array {
-	abort.On(a.Err())
+	abort.On(a.failure())
 	if !a.dtype.isInteger() {
 		abort.Errorf("positions must be integers, not %v; convert them with AsType(array.Int64)", a.dtype)
 	}

@@ -29,7 +29,7 @@ func sequence(start, end int) []int {
 // Reshape returns the elements in another shape. One length may be -1, which stands for the rest.
 func (a *Array) Reshape(shape ...int) *Array {
 	return try(func() *Array {
-		abort.On(a.Err())
+		abort.On(a.failure())
 		lengths := slices.Clone(shape)
 		if i := slices.Index(shape, -1); i >= 0 {
 			others := replaced(shape, i)

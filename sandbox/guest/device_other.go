@@ -199,7 +199,7 @@ func setDevice(index uint32) uint32 {
 	})
 }
 
-func mapItems(unsafe.Pointer) uint32 {
+func launch(unsafe.Pointer, uint32, uint32) uint32 {
 	return call(func(*nativeDevice) error {
 		return errors.New("own kernels are compiled only for the sandbox; call the Go function, as array.Map does")
 	})

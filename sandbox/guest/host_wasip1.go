@@ -71,5 +71,5 @@ func deviceCount() uint32
 //go:wasmimport mesh_gpu_v1 set_device
 func setDevice(index uint32) uint32
 
-//go:wasmimport mesh_gpu_v1 map
-func mapItems(request unsafe.Pointer) uint32
+//go:wasmimport mesh_gpu_v1 launch
+func launch(cmds unsafe.Pointer, n, times uint32) uint32

@@ -13,14 +13,48 @@ import (
 // Map always fails outside the sandbox. It is not a method, because only modules that call it may import the host
 // function.
 func Map(name string, call *kernel.Map) error {
-	// The request holds plain addresses, which stay valid only for memory that is pinned.
+	cmds := []kernel.Command{kernel.MapCommand(0, call.KeepsRows)}
+	_, err := Launch(cmds, 1, func(int) (string, *kernel.Map) { return name, call })
+	return err
+}
+
+// Launch runs a list a number of times, and waits for its own kernels. The function request gives the kernel's name and
+// the Map for each command from kernel.MapCommand, and counts those from 0. If an item faults, Launch returns the
+// number of its Map, and otherwise -1. It updates the addresses in the commands, and the Maps' estimates.
+func Launch(cmds []kernel.Command, times uint32, request func(int) (string, *kernel.Map)) (faulted int, err error) {
+	count := 0
+	for i := range cmds {
+		if cmds[i].Op == kernel.Launch {
+			count++
+		}
+	}
+	// The requests hold plain addresses. The heap does not move, and all that request returns is there.
+	requests, next := make([]kernel.MapRequest, count), 0
 	var pinner runtime.Pinner
 	defer pinner.Unpin()
-	address := func(p unsafe.Pointer) uint32 {
-		pinner.Pin(p)
-		return uint32(uintptr(p))
+	pinner.Pin(unsafe.SliceData(requests))
+	for i := range cmds {
+		if cmds[i].Op == kernel.Launch {
+			requests[next] = requestFor(request(next))
+			cmds[i].Params[0] = address(unsafe.Pointer(&requests[next]))
+			next++
+		}
 	}
-	request := kernel.MapRequest{
+	status := launch(unsafe.Pointer(unsafe.SliceData(cmds)), uint32(len(cmds)), times)
+	for i := range requests {
+		_, call := request(i)
+		call.Estimate = requests[i].Estimate
+	}
+	if status == 0 {
+		return -1, nil
+	}
+	return max(int(status)-kernel.LaunchFaulted, -1), kernelError(lastErrorText())
+}
+
+func address(p unsafe.Pointer) uint32 { return uint32(uintptr(p)) }
+
+func requestFor(name string, call *kernel.Map) kernel.MapRequest {
+	return kernel.MapRequest{
 		Name: address(unsafe.Pointer(unsafe.StringData(name))), NameSize: uint32(len(name)),
 		First: call.First, Items: call.Items,
 		Rows: call.Rows.Buffer, RowSize: call.RowSize, RowsOffset: call.Rows.Offset,
@@ -28,12 +62,6 @@ func Map(name string, call *kernel.Map) error {
 		Arguments: address(unsafe.Pointer(unsafe.SliceData(call.Arguments))), ArgumentCount: uint32(len(call.Arguments)),
 		Fuel: call.Fuel, Estimate: call.Estimate,
 	}
-	status := mapItems(unsafe.Pointer(&request))
-	call.Estimate = request.Estimate
-	if status != 0 {
-		return kernelError(lastErrorText())
-	}
-	return nil
 }
 
 // A kernelError is an ErrDevice without that prefix, because its cause is usually in the kernel.

@@ -1,7 +1,6 @@
 package jobspec
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -11,15 +10,13 @@ import (
 	"idlemesh/cli/internal/term"
 	"idlemesh/cli/internal/toolchain/gokernel"
 	"idlemesh/gpu/device/custom"
+	"idlemesh/gpu/kernel"
 )
 
-// mapImport is how a module's import section spells the host function that runs a kernel.
-const mapImport = "\x0bmesh_gpu_v1\x03map"
-
 // embedKernels adds the functions that are marked as kernels to a compiled module. A module that cannot run a kernel
-// costs only the search for mapImport. The args are the flags and files with which go build has compiled the module.
+// costs only a search of its bytes. The args are the flags and files with which go build has compiled the module.
 func (b *goBuild) embedKernels(ctx context.Context, module []byte, args ...string) ([]byte, error) {
-	if !bytes.Contains(module, []byte(mapImport)) {
+	if !kernel.RequestedVersion(module).HasLaunch() {
 		return module, nil
 	}
 	list := b.command(ctx, gokernel.ListArguments(), args...)

@@ -42,7 +42,6 @@ func (q *Queue) plan(k *Kernel, m *kernel.Map) (p plan, err error) {
 	if p.unbilled = 2 * 8 * c.Cells(); p.unbilled > 0 {
 		c.A = words(m.Cells.Buffer, m.Cells.Offset)
 	}
-	var pages uint64
 	for _, a := range m.Arguments {
 		switch {
 		case a.Type&kernel.FixedArgument != 0 && a.Value <= 1:
@@ -52,7 +51,6 @@ func (q *Queue) plan(k *Kernel, m *kernel.Map) (p plan, err error) {
 		case a.Size == 0: // No access to this address is valid.
 			p.addNumber(InputsAddress)
 		default:
-			pages += kernel.PagesOf(a.Size)
 			if a, err = q.separate(a, m); err != nil {
 				return p, err
 			}
@@ -60,11 +58,22 @@ func (q *Queue) plan(k *Kernel, m *kernel.Map) (p plan, err error) {
 		}
 	}
 	q.arguments = p.commands
+	return p, nil
+}
+
+// checkPages returns an error if the inputs of a Map need more addresses than an item has.
+func checkPages(m *kernel.Map) error {
+	var pages uint64
+	for _, a := range m.Arguments {
+		if a.Type == Input && a.Size > 0 {
+			pages += kernel.PagesOf(a.Size)
+		}
+	}
 	if pages > kernel.MaxInputsSize/kernel.InputPage {
-		return p, fmt.Errorf("its inputs exceed %d bytes, where each counts in steps of %d; run it on parts of them",
+		return fmt.Errorf("its inputs exceed %d bytes, where each counts in steps of %d; run it on parts of them",
 			uint64(kernel.MaxInputsSize), kernel.InputPage)
 	}
-	return p, nil
+	return nil
 }
 
 // command returns the Arguments command with an index, which it adds if that is the next.

@@ -102,8 +102,12 @@ func (q *Queue) makeRoom(commands int, cost kernel.Cost) error {
 // Map queues the items of m, and updates its Estimate. It waits for them if it has to find their limit of fuel. A fault
 // is no error here, but one of Close.
 func (q *Queue) Map(k *Kernel, m *kernel.Map) error {
+	if err := cmp.Or(k.check(m, kernel.MaxLaunchCells), checkPages(m)); err != nil {
+		q.Refuse(fmt.Errorf("%s%w", heading(k.code, Line{}), err))
+		return nil
+	}
 	q.maps++
-	if q.fault != nil {
+	if q.fault != nil || m.Items == 0 {
 		return nil
 	}
 	if err := q.run(k, m); err != nil {
@@ -112,10 +116,13 @@ func (q *Queue) Map(k *Kernel, m *kernel.Map) error {
 	return nil
 }
 
+// Refuse takes the place of a Map that cannot run, which then counts as having a fault.
+func (q *Queue) Refuse(reason error) {
+	q.fault = cmp.Or(q.fault, &Fault{Map: q.maps, text: reason.Error()})
+	q.maps++
+}
+
 func (q *Queue) run(k *Kernel, m *kernel.Map) error {
-	if err := k.check(m, kernel.MaxLaunchCells); err != nil || m.Items == 0 {
-		return err
-	}
 	p, err := q.plan(k, m)
 	if err != nil {
 		return err

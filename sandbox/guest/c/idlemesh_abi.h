@@ -196,7 +196,7 @@ uint32_t mesh_gpu_v1_read_to_reply(uint32_t buffer, uint64_t offset, uint32_t le
 // Runs one of the module's own kernels for many items, and waits for them. ptr is the address of the request that kernel-format.md describes. 1 means that the request is invalid or that an item has faulted. A module that imports map runs only on providers that offer own kernels. Since 5.
 __attribute__((import_module("mesh_gpu_v1"), import_name("map")))
 uint32_t mesh_gpu_v1_map(const void *ptr);
-// Runs a list of n commands (1 to 4096) a number of times, and waits for its own kernels. Beside the commands of submit, the list may hold requests like that of map; see kernel-format.md. 1 means that the list is invalid, and 2 + i that an item of its request i has faulted. Importing launch has the same effect as importing map. Since 6.
+// Runs a list of n commands (1 to 4096) a number of times, and waits for its own kernels. Beside the commands of submit, the list may hold requests like that of map; see kernel-format.md. 1 means that the list is invalid, and 2 + i that its request i is invalid or has faulted. Importing launch has the same effect as importing map. Since 6.
 __attribute__((import_module("mesh_gpu_v1"), import_name("launch")))
 uint32_t mesh_gpu_v1_launch(const void *ptr, uint32_t n, uint32_t times);
 

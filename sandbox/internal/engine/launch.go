@@ -18,6 +18,7 @@ type listedMap struct {
 	kernel.Map
 	kernel  *custom.Kernel
 	address uint64 // of its request
+	err     error  // why it cannot run
 }
 
 // launch implements the host function launch.
@@ -57,10 +58,7 @@ func (r *run) readMaps(mem api.Memory, cmds []kernel.Command) (maps []listedMap,
 			return nil, fmt.Errorf("command %d: %w: a launch has only an address and the flag 1", i, kernel.ErrCommand)
 		}
 		m, err := r.readMap(mem, uint64(c.Params[0]))
-		if err != nil {
-			return nil, err
-		}
-		m.KeepsRows = c.Flags == kernel.KeepRows
+		m.KeepsRows, m.err = c.Flags == kernel.KeepRows, err
 		maps = append(maps, m)
 	}
 	return maps, nil
@@ -90,11 +88,15 @@ func (r *run) runList(mem api.Memory, cmds []kernel.Command, maps []listedMap, t
 // enqueue adds one repetition of a list to a queue.
 func enqueue(q *custom.Queue, cmds []kernel.Command, maps []listedMap, repetition uint64) (err error) {
 	for i := 0; i < len(cmds) && err == nil; i++ {
-		if c := cmds[i]; c.Op == kernel.Launch {
-			err, maps = q.Map(maps[0].kernel, &maps[0].Map), maps[1:]
-		} else {
+		switch c := cmds[i]; {
+		case c.Op != kernel.Launch:
 			c.Advance(repetition)
 			err = q.Add(&c)
+		case maps[0].err != nil:
+			q.Refuse(maps[0].err)
+			maps = maps[1:]
+		default:
+			err, maps = q.Map(maps[0].kernel, &maps[0].Map), maps[1:]
 		}
 	}
 	return err

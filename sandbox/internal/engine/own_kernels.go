@@ -84,7 +84,9 @@ func mapItems(ctx context.Context, r *run, mem api.Memory, s []uint64) (uint64, 
 
 func (m *listedMap) storeEstimate(mem api.Memory) {
 	const estimateOffset = 68
-	mem.WriteUint32Le(uint32(m.address)+estimateOffset, m.Estimate)
+	if m.err == nil {
+		mem.WriteUint32Le(uint32(m.address)+estimateOffset, m.Estimate)
+	}
 }
 
 // readMap decodes the kernel.MapRequest at an address, and opens its kernel.

@@ -37,11 +37,19 @@ func (t *translator) entry(decl *ast.FuncDecl) {
 		sources, details = append(sources, t.newLocal(i32)), append(details, t.newLocal(i64))
 	}
 	t.parameters = len(t.locals)
+	targets, places, counter := t.row(f.Signature())
 	var arguments []operand
 	for i, v := range parameters {
-		arguments = append(arguments, t.parameter(v, item, sources[i], details[i]))
+		switch {
+		case is[*types.Pointer](v.Type()):
+			arguments, targets = append(arguments, scalar(v.Type(), targets[0].address.pointer())), targets[1:]
+		case isList(v.Type()):
+			arguments = append(arguments, t.list(v.Type(), item, sources[i], details[i], counter))
+			counter += rowAlignment
+		default:
+			arguments = append(arguments, t.parameter(v, item, sources[i], details[i]))
+		}
 	}
-	places := t.row(f.Signature())
 	for i, result := range t.inline(&closure{declared: f}, arguments, places) {
 		if result.address == nil {
 			t.assign(places[i], result)
@@ -52,18 +60,16 @@ func (t *translator) entry(decl *ast.FuncDecl) {
 // parameter returns an item's value of a parameter.
 func (t *translator) parameter(v *types.Var, item, source, detail term) operand {
 	typ := v.Type()
-	if accumulatorOf(typ) >= 0 {
+	if accumulatorOf(typ) >= 0 || arrayTypeName(typ) == "FloatSums" { // That wraps a Sums.
 		return operand{typ: typ, terms: []term{source, wrap(detail)}}
 	}
-	input := apply(subtract, source, word(custom.InputsAddress))
-	input.region = region{window: inInputs, isReadOnly: true}
+	input := inputAt(source)
 	if slice, ok := typ.Underlying().(*types.Slice); ok && isPlain(slice.Elem()) || isString(typ) {
 		length := t.atom(wrap(detail))
 		return span{pointer: input, length: length, capacity: length}.as(typ)
 	}
 	if !isPlain(typ) {
-		t.refuse("the parameter %s has the type %s; a kernel takes numbers, structs and arrays of numbers, slices of "+
-			"those, strings, and array.Sums, Minima and Maxima", v.Name(), typeName(typ))
+		t.refuseParameter(v)
 	}
 	element := func(position term) operand { return span{pointer: input, element: typ}.at(position) }
 	kind := kindOf(typ)
@@ -83,14 +89,27 @@ func (t *translator) parameter(v *types.Var, item, source, detail term) operand 
 	return scalar(typ, value)
 }
 
+func inputAt(source term) term {
+	input := apply(subtract, source, word(custom.InputsAddress))
+	input.region = region{window: inInputs, isReadOnly: true}
+	return input
+}
+
+func (t *translator) refuseParameter(v *types.Var) {
+	t.refuse("the parameter %s has the type %s; a kernel takes numbers, structs and arrays of numbers, pointers to "+
+		"those, slices of those, strings, accumulators and lists", v.Name(), typeName(v.Type()))
+}
+
 // position returns the index of the item's element in a broadcast argument. The detail packs a divisor and a modulus,
-// and the index is item / divisor % modulus. A detail of zero means that the index is the item's number.
+// and the index is item / divisor % modulus. A detail of 0 stands for the item's number, and one of 1 for zero.
 func (t *translator) position(item, detail term) term {
 	divisor, modulus := wrap(apply(shiftRightU, detail, constant(i64, 32))), wrap(detail)
 	position := t.newLocal(i32)
 	t.set(position, item)
 	t.ifElse(apply(notEqual, detail, constant(i64, 0)), func() {
-		t.set(position, apply(remainderU, apply(divideU, item, divisor), modulus))
+		t.ifElse(apply(equal, detail, constant(i64, 1)), func() { t.set(position, word(0)) }, func() {
+			t.set(position, apply(remainderU, apply(divideU, item, divisor), modulus))
+		})
 	}, nil)
 	return position
 }
@@ -105,30 +124,32 @@ func fromBits(kind valueType, bits term) term {
 	return resize(bits, kind)
 }
 
-// row lays out the kernel's results in the item's row, and returns an operand for the memory of each.
-func (t *translator) row(signature *types.Signature) (places []operand) {
-	var offset uint32
-	for v := range signature.Results().Variables() {
-		if !isHomogeneous(v.Type()) {
-			t.refuse("a result has the type %s, which no array holds; return numbers, or arrays or structs whose "+
-				"numbers all have one type", typeName(v.Type()))
+// row lays out the item's row. It returns the memory of the pointers' targets and of the results, and the offset of the
+// lists' counters.
+func (t *translator) row(signature *types.Signature) (targets, results []operand, counters uint32) {
+	place := func(typ types.Type) operand {
+		if !isPlain(typ) || sizeOf(typ) == 0 {
+			t.refuse("a result has the type %s, which no array holds; return numbers, or arrays or structs of numbers",
+				typeName(typ))
 		}
-		if sizeOf(v.Type()) > maxRow-offset {
+		if sizeOf(typ) > maxRow-counters {
 			t.refuse("the results of an item have at most %d MiB; use more items with smaller results", maxRow>>20)
 		}
-		a := &address{base: word(0), offset: offset, region: region{window: inRow}}
-		places = append(places, operand{typ: v.Type(), address: a, isZero: true})
-		offset += alignUp(sizeOf(v.Type()), rowAlignment)
+		a := &address{base: word(0), offset: counters, region: region{window: inRow}}
+		counters += alignUp(sizeOf(typ), rowAlignment)
+		return operand{typ: typ, address: a}
 	}
-	return places
-}
-
-// isHomogeneous reports whether a type consists of numbers of one kind.
-func isHomogeneous(typ types.Type) bool {
-	kinds := map[types.BasicKind]bool{}
-	contains(typ, func(part types.Type) bool {
-		kinds[kindOf(part)] = true
-		return false
-	})
-	return isPlain(typ) && len(kinds) == 1 && sizeOf(typ) > 0
+	for v := range signature.Params().Variables() {
+		if pointer, ok := v.Type().Underlying().(*types.Pointer); ok && isPlain(pointer.Elem()) {
+			targets = append(targets, place(pointer.Elem()))
+		} else if ok {
+			t.refuseParameter(v)
+		}
+	}
+	for v := range signature.Results().Variables() {
+		result := place(v.Type())
+		result.isZero = true
+		results = append(results, result)
+	}
+	return targets, results, counters
 }

@@ -15,6 +15,9 @@ func (t *translator) intrinsic(f *closure, arguments []operand) (results []opera
 	switch {
 	case signature.Recv() != nil && accumulatorOf(signature.Recv().Type()) >= 0:
 		return t.accumulate(name, arguments), true
+	case signature.Recv() != nil && isList(signature.Recv().Type()):
+		t.appendRow(name, arguments)
+		return nil, true
 	case f.declared.FullName() == "math.Pow" && t.isInside("math", "pow"):
 		return []operand{t.callPrelude("powerOfNegativeZero", arguments...)}, true
 	case f.declared.Pkg().Path() == "math":

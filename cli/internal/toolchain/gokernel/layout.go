@@ -66,14 +66,21 @@ func valueTypeOf(kind types.BasicKind) valueType {
 	return i32
 }
 
-// accumulatorOf returns the number of the import that serves an accumulator's type, or -1 for any other type.
-func accumulatorOf(typ types.Type) int {
+// arrayTypeName returns the name of a type of package array, and "" for any other type.
+func arrayTypeName(typ types.Type) string {
 	named, ok := types.Unalias(typ).(*types.Named)
 	if !ok || named.Obj().Pkg() == nil || !strings.HasSuffix(named.Obj().Pkg().Path(), arrayPackage) {
-		return -1
+		return ""
 	}
-	return slices.Index([]string{"Sums", "Minima", "Maxima"}, named.Obj().Name())
+	return named.Obj().Name()
 }
+
+// accumulatorOf returns the number of the import that serves an accumulator's type, or -1 for any other type.
+func accumulatorOf(typ types.Type) int {
+	return slices.Index([]string{"Sums", "Minima", "Maxima"}, arrayTypeName(typ))
+}
+
+func isList(typ types.Type) bool { return arrayTypeName(typ) == "List" }
 
 // hasReferences reports whether a value of a type can lead to memory that code may change.
 func hasReferences(typ types.Type) bool {
@@ -107,7 +114,7 @@ func (t *translator) countLeaves(typ types.Type) (n int) {
 	case *types.Array:
 		return int(min(u.Len(), maxLeaves+1)) * min(t.countLeaves(u.Elem()), maxLeaves+1)
 	case *types.Struct:
-		if accumulatorOf(typ) < 0 {
+		if accumulatorOf(typ) < 0 && !isList(typ) {
 			for field := range u.Fields() {
 				n += t.countLeaves(field.Type())
 			}
@@ -141,7 +148,10 @@ func (t *translator) leaves(typ types.Type) (all []leaf) {
 		return all
 	case *types.Struct:
 		if accumulatorOf(typ) >= 0 {
-			return []leaf{{number: types.Int32}, length} // The first leaf is the number of the first cell.
+			return []leaf{{number: types.Int32}, {offset: 4, number: types.Int32}} // the first cell, and the length
+		}
+		if isList(typ) {
+			return listLeaves()
 		}
 		for i, offset := range sizes().Offsetsof(fieldsOf(u)) {
 			include(u.Field(i).Type(), uint32(offset), u.Field(i).Name() == "_")

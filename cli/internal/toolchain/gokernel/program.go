@@ -117,7 +117,7 @@ func (p *program) load(path string) (*source, error) {
 	} else if listed == nil {
 		return nil, fmt.Errorf("the build has no package %s", path)
 	}
-	pkg := &source{isLibrary: listed.Standard || strings.Contains(path, arrayPackage+"/")}
+	pkg := &source{isLibrary: listed.Standard || isSDK(path)}
 	for _, name := range listed.GoFiles {
 		file, err := p.parse(listed, name)
 		if err != nil {
@@ -203,4 +203,9 @@ func receiverType(f *types.Func) *types.Named {
 	}
 	named, _ := typ.(*types.Named)
 	return named
+}
+
+// isSDK reports whether a package is array, or one of those for kernels below it.
+func isSDK(path string) bool {
+	return strings.Contains(path+"/", arrayPackage+"/") && !strings.Contains(path, "/testdata/")
 }

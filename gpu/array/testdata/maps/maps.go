@@ -106,5 +106,7 @@ func Report() string {
 		_, err := array.MapAll(tally, array.Iota(n), total, bins, total, least, most)
 		show(err, total.Int64s(), bins.Int64s(), least.Int64s(), most.Int64s())
 	}
+	reportScatters(show, showAll)
+	reportLoops(show)
 	return report.String()
 }

@@ -16,6 +16,7 @@
 //   - To fuse a node is to compute it inside its reader's command, so that its result never reaches memory.
 //   - A temporary is a small result that is assumed to be unreachable. It is computed again if that was wrong.
 //   - To speculate is to treat most small results of a full graph as temporaries, which saves a garbage collection.
+//   - A launch runs an own kernel, whose items may fault. That fails the tensors that depend on it.
 //   - A value is a strided view of device memory, which holds a node's result.
 package lazy
 
@@ -48,6 +49,10 @@ type Graph struct {
 	isScoped bool
 	current  *recipe // of the result that is being allocated
 
+	launches
+	launching int        // the number of the launch whose node is being evaluated
+	recording *recording // nil outside a block of Scan
+
 	instructions *instructions
 	expression   expression // is reused for each elementwise command
 
@@ -73,6 +78,8 @@ type Tensor struct {
 	room    [maxOperands]*Tensor
 	token   *runToken // set if a speculative run has treated the tensor as a temporary
 	isNamed bool      // the program uses it beyond one expression, so it is no temporary
+
+	isTraced bool // see Placeholder; it never changes
 
 	cast atomic.Pointer[Tensor] // the last conversion of a constant, which a loop needs again
 
@@ -101,6 +108,7 @@ const (
 	elementwise             // by array_map, together with the inputs that are fused into it
 	joined                  // by putting its inputs one after the other
 	replaced                // by writing its second input to a part of its first, which its computeFunc selects
+	launched                // by an own kernel, which its computeFunc requests
 )
 
 // A node is an operation and its result. Its only strong reference to a Tensor is the owner field, which is cleared
@@ -116,6 +124,7 @@ type node struct {
 	unreachable bool // the program has dropped the handle, or the result is a temporary
 	readers     int  // pending nodes that have yet to read the result
 	fitsReader  bool // one of them can fuse it
+	launch      int  // the number of the latest launch on which the result depends, or of one that has failed
 
 	value *value // the result, once it is computed
 	term  term   // valid for an elementwise node or a constant, until it has a value
@@ -126,10 +135,10 @@ type computeFunc func(g *Graph, in []*value) *value
 
 // New returns an empty graph.
 func New(device machine.Device, target machine.Target) *Graph {
-	m := machine.New(device)
-	m.Target = target
-	m.DropsOutgrown = true
-	return &Graph{device: device, machine: m, instructions: new(instructions)}
+	g := &Graph{device: device, instructions: new(instructions)}
+	g.machine = machine.New(watchedDevice{g})
+	g.machine.Target, g.machine.DropsOutgrown = target, true
+	return g
 }
 
 // Target returns the kind of device that the graph's commands should suit.
@@ -180,6 +189,12 @@ func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 		return g.Zeros(t.dtype, t.shape...)
 	}
 	t.inputs = append(t.room[:0], inputs...)
+	for _, input := range inputs {
+		if input.isTraced {
+			t.isTraced = true
+			return t
+		}
+	}
 	g.mu.Lock()
 	g.enqueue(t)
 	g.pendingLen += work
@@ -201,12 +216,34 @@ func (g *Graph) enqueue(t *Tensor) {
 		if input.node == nil {
 			g.revive(input)
 		}
+		n.launch = max(n.launch, input.node.launch)
+	}
+	if n.kind == launched {
+		g.count++
+		n.launch = g.count
+	}
+	if len(g.failures) > 0 && g.inheritsFailure(t, n) {
+		return
+	}
+	for _, input := range t.inputs {
 		n.inputs = append(n.inputs, input.node)
 		input.node.readers++
 		input.node.fitsReader = n.canFuse(input.node)
 	}
 	t.node = n
 	g.pending = append(g.pending, n)
+}
+
+// inheritsFailure reports whether an input of t has failed. If so, t gets a node that is never computed.
+func (g *Graph) inheritsFailure(t *Tensor, n *node) bool {
+	for _, input := range t.inputs {
+		if g.errorOf(input.node.launch) != nil {
+			*n = node{launch: input.node.launch}
+			t.node, t.inputs = n, nil
+			return true
+		}
+	}
+	return false
 }
 
 func (g *Graph) newNode() *node {
@@ -248,7 +285,8 @@ func (g *Graph) run() {
 	g.pending = g.pending[:0]
 	g.pendingLen, g.uploadedLen = 0, 0
 	g.machine.Flush()
-	if g.temporaries >= maxTemporaries {
+	g.settled = g.count
+	if g.temporaries >= max(maxTemporaries, len(g.resident)) {
 		g.collect()
 		g.sweep()
 	}
@@ -269,7 +307,7 @@ func (g *Graph) evaluate(n *node) {
 		return
 	}
 	mark := g.machine.Mark()
-	g.current = &n.recipe
+	g.current, g.launching = &n.recipe, n.launch
 	switch n.kind {
 	case elementwise:
 		g.fuse(n)

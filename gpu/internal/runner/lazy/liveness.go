@@ -134,7 +134,8 @@ func (g *Graph) disown() {
 // commands.
 func (g *Graph) findUnreachable() {
 	g.disown()
-	if g.uncollectedLen < maxUncollectedLen {
+	// A collection takes longer for each result that the program keeps, so it is rarer then.
+	if g.uncollectedLen < max(maxUncollectedLen, nodeLen*len(g.resident)) {
 		return
 	}
 	g.collect()

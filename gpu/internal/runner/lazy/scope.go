@@ -43,6 +43,17 @@ func (g *Graph) Export(t *Tensor) *machine.Value {
 		return m.Static(array.New(elements, t.shape...))
 	}
 	result := t.Reinterpret(t.dtype, t.shape...).node // This gives even a constant memory of its own.
+	g.runOnly(result)
+	m.Release(result.value.memory)
+	words := g.writable(result.value).memory
+	if elements == array.Float32 {
+		return m.Truncate(words, t.shape...)
+	}
+	return m.Widen(words, elements, t.shape)
+}
+
+// runOnly queues the commands of one pending node, and takes all others for unreachable.
+func (g *Graph) runOnly(result *node) {
 	for _, n := range slices.Backward(g.pending) {
 		n.unreachable = n != result
 		for _, input := range n.inputs {
@@ -58,12 +69,6 @@ func (g *Graph) Export(t *Tensor) *machine.Value {
 			g.evaluate(n)
 		}
 	}
-	m.Release(result.value.memory)
-	words := g.writable(result.value).memory
-	if elements == array.Float32 {
-		return m.Truncate(words, t.shape...)
-	}
-	return m.Widen(words, elements, t.shape)
 }
 
 // Reset forgets all tensors of a graph from On.

@@ -63,22 +63,26 @@ func (t *Tensor) Write(start int, data []byte) {
 	}
 }
 
-// Eval submits all that Read needs, and does not wait for the device.
+// Eval submits all that Read needs. It waits for the device only to learn whether the items of a launch have faulted.
 func (t *Tensor) Eval() {
 	if t.isConstant() {
 		return
 	}
+	if t.isTraced {
+		abort.On(errTraced)
+	}
 	g := t.graph
+	var fault error
 	g.locked(func() {
 		if t.node == nil {
 			g.revive(t)
 		}
 		t.isNamed = true
 		n := t.node
-		if n.value == nil {
+		if n.value == nil && g.errorOf(n.launch) == nil {
 			g.run()
 		}
-		if n.value.isPacked() {
+		if fault = g.errorOf(n.launch); fault != nil || n.value.isPacked() {
 			return
 		}
 		g.uncollectedLen += t.Len()
@@ -90,6 +94,7 @@ func (t *Tensor) Eval() {
 		m.Flush()
 	})
 	runtime.KeepAlive(t)
+	abort.On(fault)
 }
 
 // Read fills dst with the bytes of the elements from the given one on, in row-major order.
@@ -103,30 +108,4 @@ func (t *Tensor) Read(start int, dst []byte) {
 	}
 	t.Eval()
 	t.transfer(t.graph.device.Read, start, dst)
-}
-
-// Lend computes the given tensors, and calls use with their device addresses while it has exclusive use of the device.
-// An empty tensor has a zero address. The function use may write to tensors that come from Empty. An error from it is
-// returned, and leaves the graph usable.
-func (g *Graph) Lend(tensors []*Tensor, use func([]kernel.Operand) error) (err error) {
-	all := make([]*Tensor, len(tensors))
-	for i, t := range tensors {
-		all[i] = t
-		if t.isConstant() {
-			all[i] = t.Reinterpret(t.dtype, t.shape...) // A constant has no memory.
-		}
-		all[i].Eval()
-	}
-	g.locked(func() {
-		addresses := make([]kernel.Operand, len(all))
-		for i, t := range all {
-			if t.Len() > 0 {
-				addresses[i] = t.node.value.operand()
-			}
-		}
-		g.machine.Flush()
-		err = use(addresses)
-	})
-	runtime.KeepAlive(all)
-	return err
 }

@@ -180,7 +180,7 @@ pub mod mesh_gpu_v1 {
         pub fn read_to_reply(buffer: u32, offset: u64, len: u32) -> u32;
         // Runs one of the module's own kernels for many items, and waits for them. ptr is the address of the request that kernel-format.md describes. 1 means that the request is invalid or that an item has faulted. A module that imports map runs only on providers that offer own kernels. Since 5.
         pub fn map(ptr: *const u8) -> u32;
-        // Runs a list of n commands (1 to 4096) a number of times, and waits for its own kernels. Beside the commands of submit, the list may hold requests like that of map; see kernel-format.md. 1 means that the list is invalid, and 2 + i that an item of its request i has faulted. Importing launch has the same effect as importing map. Since 6.
+        // Runs a list of n commands (1 to 4096) a number of times, and waits for its own kernels. Beside the commands of submit, the list may hold requests like that of map; see kernel-format.md. 1 means that the list is invalid, and 2 + i that its request i is invalid or has faulted. Importing launch has the same effect as importing map. Since 6.
         pub fn launch(ptr: *const u8, n: u32, times: u32) -> u32;
     }
 }

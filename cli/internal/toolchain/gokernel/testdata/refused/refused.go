@@ -166,15 +166,15 @@ func overflowsStack(i int) int {
 }
 
 //idlemesh:kernel
-func takesPointer(p *int) {} // refused: the parameter p has the type *int
+func takesPointer(p *[]int) {} // refused: the parameter p has the type *[]int
 
-type mixed struct {
+type named struct {
 	a int32
-	b float32
+	b string
 }
 
 //idlemesh:kernel
-func returnsMixed() mixed { return mixed{} } // refused: which no array holds
+func returnsText() named { return named{} } // refused: which no array holds
 
 //idlemesh:kernel
 func returnsTooMuch() (out [1<<20 + 1]int32) { return } // refused: at most 4 MiB
