@@ -168,13 +168,13 @@ func overflowsStack(i int) int {
 //idlemesh:kernel
 func takesPointer(p *[]int) {} // refused: the parameter p has the type *[]int
 
-type named struct {
+type mixed struct {
 	a int32
 	b string
 }
 
 //idlemesh:kernel
-func returnsText() named { return named{} } // refused: which no array holds
+func returnsText() mixed { return mixed{} } // refused: which no array holds
 
 //idlemesh:kernel
 func returnsTooMuch() (out [1<<20 + 1]int32) { return } // refused: at most 4 MiB
