@@ -62,9 +62,9 @@ func (d *Device) launchWatched(stop <-chan struct{}, cmds []kernel.Command) erro
 	}
 	withTuner(d.b, func(t *simt.Tuner) { t.Tune(cmds) })
 	defer d.watcher.Running("")
-	for i := range cmds {
+	for i, call := range kernel.Calls(cmds) {
 		withTuner(d.b, func(t *simt.Tuner) { d.watcher.Running(t.KernelFor(&cmds[i])) })
-		if err := d.b.Launch(stop, cmds[i:i+1]); err != nil {
+		if err := d.b.Launch(stop, call); err != nil {
 			return err
 		}
 	}

@@ -100,10 +100,14 @@ func (l *lockstep) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
 	if err != nil || difference == "" {
 		return err
 	}
-	agree, differ := 0, len(cmds)
+	ends := []int{0} // A prefix must not part a launch from its arguments.
+	for i, call := range kernel.Calls(cmds) {
+		ends = append(ends, i+len(call))
+	}
+	agree, differ := 0, len(ends)-1
 	for agree+1 < differ {
 		middle := (agree + differ) / 2
-		found, err := l.compareLocked(cmds[:middle], before)
+		found, err := l.compareLocked(cmds[:ends[middle]], before)
 		switch {
 		case err != nil:
 			return err
@@ -113,7 +117,7 @@ func (l *lockstep) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
 			differ, difference = middle, found
 		}
 	}
-	c := &cmds[differ-1]
+	c := &cmds[ends[differ]-1]
 	name := kernel.Find(c.Op).Name
 	l.WithTuner(func(t *simt.Tuner) {
 		if fast := t.KernelFor(c); fast != "" {

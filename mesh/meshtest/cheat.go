@@ -25,11 +25,14 @@ type Call struct {
 	// These fields count the run's calls, matmuls and attention calls, up to and including this call.
 	Index, Matmuls, Attentions int
 
-	b *cheatingBackend
+	b         *cheatingBackend
+	arguments *[]kernel.Command // of a launch; the pointer keeps a Call comparable
 }
 
 // Honest runs the call correctly.
-func (c Call) Honest() error { return c.b.Backend.Launch(nil, []kernel.Command{c.Command}) }
+func (c Call) Honest() error {
+	return c.b.Backend.Launch(nil, append(slices.Clone(*c.arguments), c.Command))
+}
 
 // IsMatmul reports whether the call multiplies by weights.
 func (c Call) IsMatmul() bool { return c.Op == kernel.GemmGGUF || c.Op == kernel.Gemm }
@@ -206,7 +209,8 @@ func (b *cheatingBackend) Launch(_ <-chan struct{}, cmds []kernel.Command) error
 	if b.freed || b.last.Run == 0 {
 		b.last, b.freed = Call{Run: b.last.Run + 1, b: b}, false
 	}
-	for _, b.last.Command = range cmds {
+	for _, call := range kernel.Calls(cmds) {
+		b.last.Command, b.last.arguments = call[len(call)-1], new(call[:len(call)-1])
 		b.last.Index++
 		if b.last.IsMatmul() {
 			b.last.Matmuls++
