@@ -141,6 +141,7 @@ func (d *Device) Resize(most uint64) {
 	defer d.mu.Unlock()
 	for d.quota = min(most, d.maxQuota); d.used > d.quota && d.evictLocked(); {
 	}
+	d.noteSpareLocked(0)
 }
 
 // Close frees all device memory. Calls on sessions that are still open fail afterwards.
@@ -164,6 +165,7 @@ func (d *Device) allocLocked(size, charge uint64) (kernel.Buffer, error) {
 		}
 	}
 	for {
+		d.noteSpareLocked(charge)
 		b, err := d.b.Alloc(size)
 		if err == nil {
 			d.used, d.padded = d.used+charge, d.padded+padding(charge)
@@ -185,6 +187,7 @@ func (d *Device) free(b kernel.Buffer, charge uint64) {
 func (d *Device) freeLocked(b kernel.Buffer, charge uint64) {
 	d.b.Free(b)
 	d.used, d.padded = d.used-charge, d.padded-padding(charge)
+	d.noteSpareLocked(0)
 	d.reportUsedLocked()
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"idlemesh/gpu/device/cpu"
+	"idlemesh/gpu/device/internal/custom/offload"
 	"idlemesh/gpu/device/internal/simt"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
@@ -49,6 +50,8 @@ func (l *lockstep) OnLost(f func(error)) {
 func (l *lockstep) WithTuner(f func(*simt.Tuner)) { withTuner(l.Backend, f) }
 
 func (l *lockstep) NoteConfinement() { noteConfinement(l.Backend) }
+
+func (l *lockstep) OwnKernels() *offload.Runner { return runnerOf(l.Backend) }
 
 func (l *lockstep) Close() error { return errors.Join(l.Backend.Close(), l.cpu.Close()) }
 

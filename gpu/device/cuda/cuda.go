@@ -54,6 +54,7 @@ type Backend struct {
 	pool        map[uint64][]uint64 // addresses of freed, zeroed allocations, keyed by size
 	pooledBytes uint64              // total bytes in pool
 	scratch     buffer
+	local       localMemory
 	cuBLAS      []string // library names to try
 }
 
@@ -70,7 +71,7 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	b := &Backend{bufs: make([]buffer, 1), pool: map[uint64][]uint64{}, cuBLAS: cuBLAS}
 	b.plan = simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile, FlatMemory: true}
 	b.tuner = simt.Tuner{Plan: &b.plan, Device: trialDevice{b}, Prepare: b.prepareFastPath}
-	b.own = offload.Runner{Memory: b, Compile: b.compileOwn, Enqueue: b.enqueueTable}
+	b.own = offload.Runner{Memory: b, Compile: b.compileOwn, Compiler: &b.compiler, Enqueue: b.enqueueTable}
 	d, err := loadDriver(library)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoGPU, err)
@@ -80,8 +81,11 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 		return nil, fmt.Errorf("%w: device %d: %s", ErrNoGPU, number, d.errorString(r))
 	}
 	b.gpu = device{driver: d, handle: p.handle, oversubscribes: usesWDDM(p)}
+	b.own.HasWatchdog = p.hasWatchdog != 0
+	b.local.threads = uint64(p.multiprocessors) * uint64(p.threadsPerMultiprocessor)
 	d.graphs.maxBuilt = maxBuiltNodes(p.driverVersion)
 	b.model, b.vram = p.name, simt.UsableMemory(p.memory)
+	b.local.spare.Store(b.vram)
 	b.uuid, b.total, b.exclusive = p.uuid, p.memory, p.computeMode == computeModeExclusiveProcess
 	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d",
 		b.model, p.major, p.minor, p.driverVersion/1000, p.driverVersion%1000/10)
@@ -177,6 +181,7 @@ func (b *Backend) destroyContextLocked() {
 	b.releaseLocked(&b.scratch)
 	b.gpu.end()
 	b.hasContext = false
+	b.local.reserved.Store(0)
 	b.tuner.Forget(simt.CuBLAS)
 }
 

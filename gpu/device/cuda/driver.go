@@ -24,12 +24,18 @@ const (
 )
 
 const (
-	attributeComputeMode     = 20
-	attributeTCCDriver       = 35
-	attributeCapabilityMajor = 75
-	attributeCapabilityMinor = 76
+	attributeMultiprocessors          = 16
+	attributeHasWatchdog              = 17
+	attributeComputeMode              = 20
+	attributeTCCDriver                = 35
+	attributeThreadsPerMultiprocessor = 39
+	attributeCapabilityMajor          = 75
+	attributeCapabilityMinor          = 76
 
 	computeModeExclusiveProcess = 3
+
+	functionLocalSize = 3
+	limitStackSize    = 0
 
 	streamNonBlocking = 1 // The stream does not synchronize with the default stream.
 	eventBlockingSync = 1 // A waiting thread sleeps.
@@ -63,6 +69,7 @@ type driver struct {
 	graphs graphCache
 
 	deviceGetUUID, memGetInfo, eventElapsedTime, streamQuery, moduleUnload dl.Func // optional
+	funcGetAttribute, ctxSetLimit                                          dl.Func // optional
 }
 
 // required lists the functions that every supported driver has. One that a driver may lack is bound with
@@ -139,7 +146,8 @@ func loadDriver(name string) (*driver, error) {
 	library.Optional([]dl.Symbol{
 		{Name: "cuDeviceGetUuid", Func: &d.deviceGetUUID}, {Name: "cuMemGetInfo_v2", Func: &d.memGetInfo},
 		{Name: "cuEventElapsedTime", Func: &d.eventElapsedTime}, {Name: "cuStreamQuery", Func: &d.streamQuery},
-		{Name: "cuModuleUnload", Func: &d.moduleUnload},
+		{Name: "cuModuleUnload", Func: &d.moduleUnload}, {Name: "cuFuncGetAttribute", Func: &d.funcGetAttribute},
+		{Name: "cuCtxSetLimit", Func: &d.ctxSetLimit},
 	})
 	return d, nil
 }
@@ -183,6 +191,9 @@ type properties struct {
 	computeMode   int32
 	tcc           int32 // 1 if Windows drives the GPU without WDDM
 	driverVersion int32 // 1000 × major + 10 × minor
+
+	hasWatchdog                               int32 // 1 if the system ends a kernel that runs for seconds
+	multiprocessors, threadsPerMultiprocessor int32
 }
 
 // describe initializes the driver and queries a GPU without creating a context.
@@ -198,6 +209,10 @@ func (d *driver) describe(ordinal int) (p properties, r result) {
 	r.then(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.minor)), attributeCapabilityMinor, handle)
 	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.computeMode)), attributeComputeMode, handle)
 	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.tcc)), attributeTCCDriver, handle)
+	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.hasWatchdog)), attributeHasWatchdog, handle)
+	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.multiprocessors)), attributeMultiprocessors, handle)
+	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.threadsPerMultiprocessor)), attributeThreadsPerMultiprocessor,
+		handle)
 	p.name = dl.BufferString(name[:])
 	var id [16]byte
 	if r == success && call(d.deviceGetUUID, uintptr(unsafe.Pointer(&id)), handle) == success {

@@ -21,10 +21,30 @@ type ownKernel struct {
 	context   uint64 // the value of Backend.contexts when the fields below were set; zero before that
 	module    loadedModule
 	constants buffer
+	frame     uint64 // the bytes of local memory for each thread
 }
 
-func (b *Backend) compileOwn(p *ir.Program) (offload.Compiled, error) {
-	return &ownKernel{backend: b, program: p}, nil
+// OwnKernels returns the runner of the backend's own kernels.
+func (b *Backend) OwnKernels() *offload.Runner { return &b.own }
+
+func (b *Backend) compileOwn(p *ir.Program, _ bool) (offload.Compiled, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	k := &ownKernel{backend: b, program: p}
+	if err := k.ensureLoadedLocked(); err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+func (k *ownKernel) ensureLoadedLocked() error {
+	switch {
+	case !k.backend.hasContext:
+		return k.backend.check("launch", invalidContext)
+	case k.isLoadedLocked():
+		return nil
+	}
+	return k.loadLocked()
 }
 
 func (k *ownKernel) isLoadedLocked() bool {
@@ -45,6 +65,7 @@ func (k *ownKernel) loadLocked() (err error) {
 		return fmt.Errorf("%w: %w", offload.ErrCompiler, err)
 	}
 	k.context, k.constants = b.contexts, buffer{}
+	k.frame = max(uint64(k.program.StackSize), b.gpu.localSize(k.module.function))
 	if size := uint64(len(k.program.Constants)); size > 0 {
 		if k.constants, err = b.allocLocked((size + page - 1) / page * page); err == nil {
 			err = b.check("write", b.gpu.copyIn(k.constants.addr, k.program.Constants))
@@ -56,6 +77,12 @@ func (k *ownKernel) loadLocked() (err error) {
 		k.releaseLocked()
 	}
 	return err
+}
+
+// Fits implements offload.Compiled.
+func (k *ownKernel) Fits() bool {
+	local := &k.backend.local
+	return local.neededFor(k.frame) <= local.spare.Load()
 }
 
 // Launch implements offload.Compiled.
@@ -72,14 +99,10 @@ func (k *ownKernel) enqueue(c *operand.Call) (offload.Wait, error) {
 	b := k.backend
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.hasContext {
-		return nil, b.check("launch", invalidContext)
+	if err := k.ensureLoadedLocked(); err != nil {
+		return nil, err
 	}
-	if !k.isLoadedLocked() {
-		if err := k.loadLocked(); err != nil {
-			return nil, err
-		}
-	}
+	b.reserveLocalLocked(k.frame)
 	var addresses []uint64
 	for _, r := range emit.Ranges(c) {
 		addresses = append(addresses, b.bufs[r.Buffer].addr+r.Offset)

@@ -82,7 +82,11 @@ func open(cl *driver, d Device) (*Backend, error) {
 		return nil, fmt.Errorf("%w: %s: %s", ErrUnsupported, d.Description, d.Unsupported)
 	}
 	b := &Backend{cl: cl, device: d, buffers: make([]buffer, 1)}
-	b.own = offload.Runner{Memory: b, Compile: b.compileOwn, Enqueue: b.enqueueTable}
+	// OpenCL does not say whether a GPU has a watchdog, and every system has one for some of its drivers.
+	b.own = offload.Runner{
+		Memory: b, Compile: b.compileOwn, Compiler: &b.compiler, Enqueue: b.enqueueTable, Optimizes: true,
+		HasWatchdog: b.device.GPU,
+	}
 	if err := b.start(); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", d.Description, err), b.Close())
 	}

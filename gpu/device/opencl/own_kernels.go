@@ -46,13 +46,16 @@ type ownKernel struct {
 	constants         buffer
 }
 
+// OwnKernels returns the runner of the backend's own kernels.
+func (b *Backend) OwnKernels() *offload.Runner { return &b.own }
+
 // compileOwn has the driver compile an own kernel from OpenCL C.
-func (b *Backend) compileOwn(p *ir.Program) (_ offload.Compiled, err error) {
+func (b *Backend) compileOwn(p *ir.Program, optimize bool) (_ offload.Compiled, err error) {
 	if lacked := b.device.lackedForOwnKernels; lacked != "" {
 		return nil, fmt.Errorf("%w: it lacks %s", offload.ErrUnsupported, lacked)
 	}
 	k := &ownKernel{backend: b}
-	if err = k.build(emit.OpenCL(p)); err != nil {
+	if err = k.build(emit.OpenCL(p), optimize); err != nil {
 		err = fmt.Errorf("%w: %w", offload.ErrCompiler, err)
 	} else if k.constants, err = b.allocate(uint64(len(p.Constants))); err == nil {
 		err = b.check("write", b.upload(k.constants.mem, 0, p.Constants))
@@ -66,10 +69,10 @@ func (b *Backend) compileOwn(p *ir.Program) (_ offload.Compiled, err error) {
 
 // build compiles OpenCL C source, and sets k.program and k.function. The program stays set if only its entry point
 // cannot be created.
-func (k *ownKernel) build(source string) (err error) {
+func (k *ownKernel) build(source string, optimize bool) (err error) {
 	b := k.backend
 	defer b.compiler.Begin()()
-	if k.program, err = b.buildSource(source); err != nil {
+	if k.program, err = b.buildSource(source, optimize); err != nil {
 		return err
 	}
 	var s status
@@ -80,6 +83,9 @@ func (k *ownKernel) build(source string) (err error) {
 	}
 	return nil
 }
+
+// Fits implements offload.Compiled. OpenCL does not say what a driver reserves.
+func (k *ownKernel) Fits() bool { return true }
 
 // Launch implements offload.Compiled.
 func (k *ownKernel) Launch(decoded *operand.Call, cmds []kernel.Command) (time.Duration, error) {

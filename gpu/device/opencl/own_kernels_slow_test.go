@@ -19,3 +19,17 @@ func TestOwnKernelsGiveTheInterpretersBytes(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestUnoptimizedOwnKernelsGiveTheInterpretersBytes(t *testing.T) {
+	b := openDevice(t)
+	b.own.Optimizes = false
+	for _, c := range []trial.Case{trial.Miscompiled(), trial.GenerateLaunch(*firstSeed, true)} {
+		got, err := c.Run(b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if difference := got.Compare(c.Interpret()); difference != "" {
+			t.Error(difference)
+		}
+	}
+}

@@ -45,7 +45,7 @@ func (b *Backend) compile() (p program, err error) {
 }
 
 // buildSource returns a compiled program. The caller must release it if it is not zero, even after an error.
-func (b *Backend) buildSource(code string) (program uintptr, _ error) {
+func (b *Backend) buildSource(code string, optimize bool) (program uintptr, _ error) {
 	var s status
 	cl, device, source := b.cl, b.device.id, dl.CString(code)
 	program = create(cl.createProgramWithSource, b.context, 1, uintptr(unsafe.Pointer(&source)), 0,
@@ -54,6 +54,9 @@ func (b *Backend) buildSource(code string) (program uintptr, _ error) {
 		return 0, fmt.Errorf("create the program: %w", s)
 	}
 	options := "-cl-std=CL1.2 -w"
+	if !optimize {
+		options += " -cl-opt-disable"
+	}
 	if b.device.exactDivide {
 		options += " -cl-fp32-correctly-rounded-divide-sqrt"
 	}
@@ -76,7 +79,8 @@ func (b *Backend) build(p *program) (err error) {
 	if !b.LacksArrayKernels() {
 		kernels += simt.ArraySource()
 	}
-	p.id, err = b.buildSource(fmt.Sprintf(preamble, p.groupSize) + kernelStart.ReplaceAllString(kernels, "$0 PROLOGUE"))
+	source := fmt.Sprintf(preamble, p.groupSize) + kernelStart.ReplaceAllString(kernels, "$0 PROLOGUE")
+	p.id, err = b.buildSource(source, true)
 	if err != nil {
 		return err
 	}

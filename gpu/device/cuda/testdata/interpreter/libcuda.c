@@ -33,7 +33,8 @@ result cuDeviceGet(int *d, int n) { return *d = n, n ? BAD_DEVICE : OK; }
 result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, "PTX interpreter"), OK; }
 result cuDeviceTotalMem_v2(size_t *n, int d) { return *n = memory, OK; }
 result cuDeviceGetAttribute(int *v, int which, int d) {
-  enum { MAJOR = 75, MINOR };
+  enum { MULTIPROCESSORS = 16, THREADS_PER_MULTIPROCESSOR = 39, MAJOR = 75, MINOR };
+  if (which == MULTIPROCESSORS || which == THREADS_PER_MULTIPROCESSOR) return *v = which == MULTIPROCESSORS ? 128 : 1536, OK;
   return *v = which == MAJOR ? CAPABILITY / 10 : which == MINOR ? CAPABILITY % 10 : 0, OK;
 }
 result cuDevicePrimaryCtxRetain(void **c, int d) { return *c = &lock, OK; }
@@ -66,6 +67,11 @@ result cuMemFree_v2(address at) {
   for (int i = allocated; r && i--;)
     if (allocations[i].base == at) allocations[i] = allocations[--allocated], free((void *)(at - GAP)), r = OK;
   return pthread_mutex_unlock(&lock), r;
+}
+
+result cuCtxSetLimit(int which, size_t value) {
+  FILE *log = fopen(LOG, "a");
+  return fprintf(log, "limit %d is %zu\n", which, value), fclose(log), OK;
 }
 
 static void report(kernel *k, int trap) {

@@ -1,10 +1,12 @@
 // Package offload runs own kernels through a GPU driver's compiler, for the CUDA and OpenCL backends.
 //
-// An own kernel is a function that a module brings; see package ir. This package does not trust the compiler: after
-// each command it repeats a few items in the interpreter. A Runner is safe for concurrent use.
+// An own kernel is a function that a module brings; see package ir. This package does not trust the compiler. The CPU
+// repeats a kernel's first calls in full, and some items of every later call. A kernel that differs is compiled again
+// without optimization, and runs on the CPU if that does not help. A Runner is safe for concurrent use.
 package offload
 
 import (
+	"crypto/sha256"
 	"errors"
 	"slices"
 	"sync"
@@ -33,25 +35,32 @@ type Wait = func() (time.Duration, error)
 
 // A Compiled is a kernel on a device.
 type Compiled interface {
-	// Launch runs the call that some commands encode, and waits for it. It returns the device time.
+	// Launch runs the call that some commands encode, and waits for it. It returns the device time. After an
+	// ErrCompiler, nothing has run.
 	Launch(c *operand.Call, cmds []kernel.Command) (time.Duration, error)
+	// Fits reports whether the memory that the driver would reserve for a launch is free, and promised to no one else.
+	Fits() bool
 	Release()
 }
 
-// A Runner runs the own kernels of one backend. All exported fields are required.
+// A Runner runs the own kernels of one backend. Its exported interfaces, pointers and functions are required.
 type Runner struct {
 	Memory  Memory
-	Compile func(*ir.Program) (Compiled, error)
+	Compile func(p *ir.Program, optimize bool) (Compiled, error)
+	// Compiler also records when the CPU runs a kernel for the device.
+	Compiler *CompilerUse
 	// Enqueue queues the commands of the built-in kernels.
 	Enqueue func([]kernel.Command) (Wait, error)
+	// Optimizes says whether a kernel is first compiled with optimization.
+	Optimizes bool
+	// HasWatchdog says that the system may reset the device if a launch takes seconds.
+	HasWatchdog bool
 
-	mu    sync.Mutex
-	cache operand.Cache[entry]
-}
-
-type entry struct {
-	Compiled
-	program *ir.Program
+	mu      sync.Mutex
+	cache   operand.Cache[*entry]
+	blamed  map[string]bool
+	newHost func() Host
+	host    Host // nil until it is needed
 }
 
 func isOwn(c kernel.Command) bool { return c.Op.IsOwn() }
@@ -88,14 +97,16 @@ func (r *Runner) runBuiltIn(cmds []kernel.Command) (time.Duration, error) {
 	return wait()
 }
 
-func (r *Runner) read(from operand.Range) ([]byte, error) {
+func read(m Memory, from operand.Range) ([]byte, error) {
 	contents := make([]byte, from.Size)
-	return contents, r.Memory.Read(from.Buffer, from.Offset, contents)
+	if from.Size == 0 { // An unused operand has no buffer.
+		return contents, nil
+	}
+	return contents, m.Read(from.Buffer, from.Offset, contents)
 }
 
-// runOwn runs one call and waits for it. It reads the kernel's code from the device, compiles it unless it is cached,
-// launches it, and spot-checks the result.
-func (r *Runner) runOwn(cmds []kernel.Command) (took time.Duration, err error) {
+// runOwn runs one call and waits for it. It reads the kernel's code from the device.
+func (r *Runner) runOwn(cmds []kernel.Command) (time.Duration, error) {
 	if cmds[0].Op == kernel.Charge {
 		return 0, nil
 	}
@@ -103,44 +114,45 @@ func (r *Runner) runOwn(cmds []kernel.Command) (took time.Duration, err error) {
 	defer r.mu.Unlock()
 	var c operand.Call
 	c.Decode(cmds)
-	report, err := r.read(c.Report)
+	report, err := read(r.Memory, c.Report)
 	if err != nil || operand.Report(report).Cancels() {
 		return 0, err
 	}
-	k, valid, err := r.compiled(&c)
+	contents, err := read(r.Memory, c.Code)
 	if err != nil {
 		return 0, err
 	}
+	k, valid := r.cached(c.TakeArguments(contents), &c)
 	if !valid {
 		return 0, r.finish(&c, report, c.InvalidReport())
 	}
-	spots, err := r.chooseSpots(&c, k.program)
-	if err != nil {
-		return 0, err
-	}
-	if took, err = k.Launch(&c, cmds); err != nil {
-		return 0, err
-	}
-	if report, err = r.read(c.Report); err != nil {
-		return 0, err
-	}
-	if err := r.checkSpots(&c, spots, report); err != nil {
-		return 0, err
-	}
-	return took, r.finish(&c, report, ir.Report{})
+	return r.runKernel(k, &c, cmds)
 }
 
-func (r *Runner) compiled(c *operand.Call) (k entry, valid bool, err error) {
-	contents, err := r.read(c.Code)
+func (r *Runner) cached(code []byte, c *operand.Call) (k *entry, valid bool) {
+	r.cache.Release = (*entry).release
+	r.cache.Compile = func(p *ir.Program) (*entry, error) {
+		k := &entry{program: p, digest: sha256.Sum256(code)}
+		if !r.Optimizes {
+			k.level = unoptimized
+		}
+		return k, nil
+	}
+	k, valid, _ = r.cache.Get(code, c) // Only Compile could fail.
+	return k, valid
+}
+
+// launch runs a call on the device, and returns its completed report.
+func (r *Runner) launch(k *entry, c *operand.Call, cmds []kernel.Command) (time.Duration, ir.Report, error) {
+	took, err := k.compiled.Launch(c, cmds)
 	if err != nil {
-		return k, false, err
+		return 0, ir.Report{}, err
 	}
-	r.cache.Release = entry.Release
-	r.cache.Compile = func(p *ir.Program) (entry, error) {
-		compiled, err := r.Compile(p)
-		return entry{compiled, p}, err
+	report, err := read(r.Memory, c.Report)
+	if err != nil {
+		return 0, ir.Report{}, err
 	}
-	return r.cache.Get(c.TakeArguments(contents), c)
+	return took, operand.Report(report).Items(), r.finish(c, report, ir.Report{})
 }
 
 // finish completes a call's report with the items that the device has not put there.
@@ -149,9 +161,13 @@ func (r *Runner) finish(c *operand.Call, report operand.Report, items ir.Report)
 	return r.Memory.Write(c.Report.Buffer, c.Report.Offset, report)
 }
 
-// Clear releases the compiled kernels.
+// Clear releases the compiled kernels and the host.
 func (r *Runner) Clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.cache.Clear()
+	if r.host != nil {
+		_ = r.host.Close() // It has no buffers left, and nothing to save.
+		r.host = nil
+	}
 }

@@ -16,20 +16,32 @@ import (
 // A fakeGPU computes on the CPU, and then lets a test spoil the results.
 type fakeGPU struct {
 	*cpu.Backend
-	runner          offload.Runner
-	spoil           func(c *kernel.Command)
+	runner    offload.Runner
+	spoil     func(*operand.Call)
+	failures  int  // the compilations that are yet to fail
+	isCrowded bool // No kernel fits.
+
 	compiled, freed int
+	launches        []bool // says whether each was optimized
 }
 
 func newFakeGPU(t *testing.T) *fakeGPU {
-	g := &fakeGPU{Backend: cpu.New(0), spoil: func(*kernel.Command) {}}
-	t.Cleanup(func() { g.Close() })
-	g.runner.Memory = g.Backend
-	g.runner.Compile = func(*ir.Program) (offload.Compiled, error) {
-		g.compiled++
-		return fakeKernel{g}, nil
-	}
+	g := &fakeGPU{Backend: cpu.New(2 << 30), spoil: func(*operand.Call) {}}
+	g.runner = offload.Runner{Memory: g.Backend, Compile: g.compile, Compiler: new(offload.CompilerUse), Optimizes: true}
+	t.Cleanup(func() {
+		g.runner.Clear()
+		g.Close()
+	})
 	return g
+}
+
+func (g *fakeGPU) compile(_ *ir.Program, optimize bool) (offload.Compiled, error) {
+	if g.failures > 0 {
+		g.failures--
+		return nil, offload.ErrCompiler
+	}
+	g.compiled++
+	return fakeKernel{g, optimize}, nil
 }
 
 func (g *fakeGPU) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
@@ -37,12 +49,23 @@ func (g *fakeGPU) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
 	return err
 }
 
-type fakeKernel struct{ gpu *fakeGPU }
-
-func (k fakeKernel) Launch(_ *operand.Call, cmds []kernel.Command) (time.Duration, error) {
-	defer k.gpu.spoil(&cmds[len(cmds)-1])
-	return 0, k.gpu.Backend.Launch(nil, cmds)
+type fakeKernel struct {
+	gpu         *fakeGPU
+	isOptimized bool
 }
+
+func (k fakeKernel) Launch(c *operand.Call, cmds []kernel.Command) (time.Duration, error) {
+	g := k.gpu
+	g.launches = append(g.launches, k.isOptimized)
+	err := g.Backend.Launch(nil, cmds)
+	if c.Report.Size == kernel.LaunchReportSize { // A GPU leaves the count of launches to the runner.
+		g.Write(c.Report.Buffer, c.Report.Offset+c.Report.Size-8, make([]byte, 8))
+	}
+	g.spoil(c)
+	return 0, err
+}
+
+func (k fakeKernel) Fits() bool { return !k.gpu.isCrowded }
 
 func (k fakeKernel) Release() { k.gpu.freed++ }
 
@@ -69,14 +92,14 @@ func TestRightCompilerPassesEverySpotCheck(t *testing.T) {
 func TestWrongCompilerIsFound(t *testing.T) {
 	c := trial.EveryInstruction()[0]
 	c.Fuel = 1 << 13
-	for name, part := range map[string]func(*kernel.Command) (kernel.Operand, int){
-		"rows":   func(c *kernel.Command) (kernel.Operand, int) { return c.Dst, int(4 * c.M * c.N) },
-		"report": func(c *kernel.Command) (kernel.Operand, int) { return c.C, kernel.ReportSize },
+	for name, part := range map[string]func(*operand.Call) operand.Range{
+		"rows":   func(c *operand.Call) operand.Range { return c.Rows },
+		"report": func(c *operand.Call) operand.Range { return c.Report },
 	} {
 		g := newFakeGPU(t)
-		g.spoil = func(c *kernel.Command) {
-			o, size := part(c)
-			g.Write(o.Buffer, o.Offset, make([]byte, size))
+		g.spoil = func(c *operand.Call) {
+			r := part(c)
+			g.Write(r.Buffer, r.Offset, make([]byte, r.Size))
 		}
 		if _, err := c.Run(g); !errors.Is(err, offload.ErrCompiler) {
 			t.Errorf("with wrong %s: %v", name, err)
