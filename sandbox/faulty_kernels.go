@@ -20,10 +20,10 @@ import (
 // bounds the slowdown from a fault that never recurs.
 const isolationTime = 10 * time.Minute
 
-// A KernelError says that a fast kernel may have ended a run, on a device that still works. The run's outcome is
-// unknown, and it can succeed if it starts again.
+// A KernelError says that a fast kernel or a miscompiled own kernel may have ended a run, on a device that still works.
+// The run's outcome is unknown, and it can succeed if it starts again.
 type KernelError struct {
-	// Kernel names the faulty kernel, which is now turned off. If it is empty, the next run may identify the kernel.
+	// Kernel names the faulty kernel, which the next run avoids. If it is empty, that run may identify the kernel.
 	Kernel string
 	Err    error
 }

@@ -22,6 +22,7 @@ type faultyGPU struct {
 	inTrial bool        // the fault occurs in the kernel's trial
 	fault   frame.Fault // without a reason, the worker crashes
 	broken  bool        // checks fail too
+	passes  bool        // the test of own kernels passes
 	isPlain bool        // the kernel is not a fast one
 }
 
@@ -45,7 +46,7 @@ func (g faultyGPU) serve(c *frame.Conn) error {
 	_ = c.Send(frame.TypeHello, 0, frame.Hello{Hardware: g.driver, FastKernels: "digest", Driver: true})
 	f, _ = c.Receive()
 	_ = f.Into(&q)
-	if q.Check && !g.broken || strings.Contains(setup.Off, "faulty\n") {
+	if q.Check && !g.broken || strings.Contains(setup.Off+setup.Blamed, "faulty\n") || q.OwnKernels && g.passes {
 		return c.Send(frame.TypeMeasured, 0, frame.Measured{End: true})
 	}
 	if (g.inTrial || setup.Isolate > 0) && !g.isPlain {

@@ -30,6 +30,10 @@ type kernelsOff struct {
 	Reasons map[string]string `json:"off"`
 	// Compiler says how the device's compiler of own kernels has failed, or is empty.
 	Compiler string `json:"own_kernels_off,omitempty"`
+	// HasPassed says that this compiler has passed its test.
+	HasPassed bool `json:"own_kernels_tested,omitempty"`
+	// Blamed names the own kernels that it has compiled wrongly, from the oldest on.
+	Blamed []string `json:"own_kernels_blamed,omitempty"`
 }
 
 // These limits keep the list of disabled kernels small enough for a Setup frame, even if an untrusted worker names
@@ -80,15 +84,19 @@ func (d *Device) LastTurnOff() time.Time {
 
 // noteHardware turns all kernels on again if a worker has found another GPU, driver or set of kernels.
 func (d *Device) noteHardware(hello frame.Hello) {
-	if hello.FastKernels == "" { // The name "auto" opens the CPU while the GPU is missing.
+	if hello.FastKernels == "" && !hello.Driver { // The name "auto" opens the CPU while the GPU is missing.
 		return
 	}
 	d.changeKernelsOff(func(off *kernelsOff) bool {
 		was := *off
 		off.Hardware, off.FastKernels = hello.Hardware, hello.FastKernels
 		isSame := was.Hardware == off.Hardware && was.FastKernels == off.FastKernels
-		if isSame || was.FastKernels == "" || len(was.Reasons) == 0 && was.Compiler == "" {
+		if isSame || was.Hardware+was.FastKernels == "" {
 			return false
+		}
+		off.HasPassed, off.Blamed = false, nil
+		if len(was.Reasons) == 0 && was.Compiler == "" {
+			return was.HasPassed || len(was.Blamed) > 0
 		}
 		off.Reasons, off.Compiler, off.Changed = nil, "", time.Now()
 		return true
@@ -153,7 +161,10 @@ func (d *Device) loadKernelsOff() {
 		return
 	}
 	d.off = kernelsOff{Hardware: stored.Hardware, FastKernels: stored.FastKernels, Changed: stored.Changed}
-	d.off.Compiler = stored.Compiler
+	d.off.Compiler, d.off.HasPassed = stored.Compiler, stored.HasPassed
+	for _, name := range stored.Blamed {
+		d.off.blame(name)
+	}
 	for name, why := range stored.Reasons {
 		d.off.add(name, why, stored.Changed)
 	}

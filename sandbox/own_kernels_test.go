@@ -25,3 +25,39 @@ func TestCompilerFaultIsRememberedUntilTheDriverChanges(t *testing.T) {
 		}
 	}
 }
+
+func TestMiscompiledKernelIsAvoidedUntilTheDriverChanges(t *testing.T) {
+	dir := t.TempDir()
+	gpu := faultyGPU{isPlain: true, fault: frame.Fault{Why: "item 3 differs", Compiler: true, Blame: "faulty"}}
+	for i, tc := range []struct {
+		driver    string
+		isAvoided bool
+	}{{"1", false}, {"1", true}, {"2", false}} {
+		gpu.driver = tc.driver
+		d := gpu.open(dir).Devices()[0]
+		if _, err := d.Check(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		err := d.TestOwnKernels(t.Context())
+		if _, isBlamed := errors.AsType[*sandbox.KernelError](err); isBlamed == tc.isAvoided || d.CompilerFault() != "" {
+			t.Errorf("pool %d: %v, and the compiler's fault is %q", i, err, d.CompilerFault())
+		}
+	}
+}
+
+func TestCompilerIsTestedOnceForEachDriver(t *testing.T) {
+	dir := t.TempDir()
+	for i, tc := range []struct {
+		driver            string
+		passes, isTrusted bool
+	}{{"1", false, false}, {"1", true, true}, {"1", false, true}, {"2", false, false}} {
+		gpu := faultyGPU{driver: tc.driver, isPlain: true, passes: tc.passes, fault: frame.Fault{Why: "wrong"}}
+		d := gpu.open(dir).Devices()[0]
+		if _, err := d.Check(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := d.TestOwnKernelsOnce(t.Context()); (err == nil) != tc.isTrusted {
+			t.Errorf("pool %d: %v", i, err)
+		}
+	}
+}

@@ -191,10 +191,15 @@ func (w *worker) fault(f frame.Frame) error {
 	}
 	why := strings.ToValidUTF8(clip(x.Why, 512), "")
 	d := w.devices[x.Device]
-	if x.Compiler {
+	err := &DeviceError{Device: d.index, Why: why, InCompiler: x.Compiler, lost: x.Lost, hung: x.Hung}
+	switch {
+	case !x.Compiler:
+	case !kernelName.MatchString(x.Blame):
 		d.noteCompilerFault(why)
+	case d.blameOwnKernel(x.Blame):
+		return &KernelError{Kernel: x.Blame, Err: err}
 	}
-	return &DeviceError{Device: d.index, Why: why, InCompiler: x.Compiler, lost: x.Lost, hung: x.Hung}
+	return err
 }
 
 // watch dispatches a worker's frames to its runs until the worker exits. It never blocks on a run.

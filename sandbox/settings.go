@@ -60,7 +60,7 @@ func (p *Pool) configure(w *worker, s *frame.Setup) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w.settings, w.generation = p.settings, generationLocked(w.devices)
-	s.Off = turnedOffOnLocked(w.devices)
+	s.Off, s.Blamed = turnedOffOnLocked(w.devices), blamedOnLocked(w.devices)
 	for _, d := range w.devices {
 		if left := time.Until(d.isolateUntil); left > 0 && !s.Measures {
 			s.Isolate = max(s.Isolate, uint32(left.Milliseconds()))

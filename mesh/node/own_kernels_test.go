@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -114,10 +115,40 @@ func TestWrongResultOfAnOwnKernelIsFoundAndUpheld(t *testing.T) {
 	})
 }
 
+// isTripling tells the kernel of tripling from those of a compiler's test.
+func isTripling(c meshtest.Call) bool { return c.Op == kernel.Custom && c.M == 4 && c.N == 1 }
+
+func TestMiscompiledKernelStartsAgainAndStopsNothing(t *testing.T) {
+	var hasFailed atomic.Bool
+	wrong := meshtest.Cheat(func(meshtest.Call) error { return &device.Miscompilation{Blame: "k_0", Why: "it differs"} })
+	synctest.Test(t, func(t *testing.T) {
+		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return isTripling(c) && !hasFailed.Swap(true) }))
+		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
+		c := checkedMesh(t, 1, 1, gpu, cpuSeller(2, nil)).FundedClient()
+		for range 2 {
+			if tripleOn(t, c) != gpu.Key.ID() || !hasFailed.Load() {
+				t.Error("the GPU has not finished the task after its fault")
+			}
+		}
+	})
+}
+
+// The nodes of these tests do not benchmark, like that of single-node mode.
+func TestFirstLeaseWithOwnKernelsTestsTheCompiler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wrong := meshtest.Cheat(func(meshtest.Call) error { return device.ErrNoOwnKernels })
+		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return c.Op.IsOwn() && !isTripling(c) }))
+		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
+		if tripleOn(t, checkedMesh(t, 1, 1, gpu, cpuSeller(2, nil)).FundedClient()) == gpu.Key.ID() {
+			t.Error("a GPU that fails the test has run the kernel")
+		}
+	})
+}
+
 func TestWrongCompilerCostsNoFineAndStopsOnlyOwnKernels(t *testing.T) {
 	wrong := meshtest.Cheat(func(meshtest.Call) error { return fmt.Errorf("%w: item 3 differs", device.ErrCompiler) })
 	synctest.Test(t, func(t *testing.T) {
-		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return c.Op == kernel.Custom }))
+		gpu := inexactSeller(wrong.When(isTripling))
 		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
 		cpu := cpuSeller(2, nil)
 		c := checkedMesh(t, 1, 1, gpu, cpu).FundedClient()

@@ -114,7 +114,7 @@ func (p *Provider) runFailed(l *lease.Lease, err error) error {
 	if fault, ok := errors.AsType[*sandbox.DeviceError](err); ok {
 		d := p.devices[fault.Device]
 		if fault.InCompiler {
-			d.log.Warn("the node no longer offers own kernels", "why", fault.Why)
+			d.log.Warn("the driver's compiler has failed on an own kernel", "why", fault.Why)
 			p.advertiser.Soon()
 		} else {
 			p.fail(d, fault)

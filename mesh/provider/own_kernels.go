@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/provider/internal/lease"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -37,13 +39,46 @@ func (p *Provider) testCompilerIfDue(ctx context.Context, d *device) {
 	p.mu.Lock()
 	d.interrupt = nil
 	valid := ctx.Err() == nil && d.health.faults == faults && !errors.Is(err, sandbox.ErrInUse)
-	had := p.ownKernelFeaturesLocked()
+	p.mu.Unlock()
 	if valid {
-		d.health.compiler = compilerTest{isDone: true, err: err}
+		p.noteCompilerTest(d, err)
 	}
+}
+
+// testCompilersFor tests the compilers that a lease needs, if nothing has yet. That is so for a provider that does not
+// benchmark, which may live for only one command, and therefore trusts an earlier pass with the same driver.
+func (p *Provider) testCompilersFor(ctx context.Context, l *lease.Lease) error {
+	if !l.Job.Value.HasOwnKernels() {
+		return nil
+	}
+	p.mu.Lock()
+	untested := slices.DeleteFunc(slices.Clone(p.devices.in(l.Devices)), func(d *device) bool {
+		return d.health.compiler.isDone || isCPU(d.info)
+	})
+	p.mu.Unlock()
+	for _, d := range untested {
+		err := d.workers.TestOwnKernelsOnce(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, sandbox.ErrInUse): // The GPU allows only one process. The run still repeats its first calls.
+			continue
+		}
+		p.noteCompilerTest(d, err)
+		if err != nil {
+			return fmt.Errorf("%s: %w", wire.LostToFault, err)
+		}
+	}
+	return nil
+}
+
+func (p *Provider) noteCompilerTest(d *device, err error) {
+	p.mu.Lock()
+	had := p.ownKernelFeaturesLocked()
+	d.health.compiler = compilerTest{isDone: true, err: err}
 	has := p.ownKernelFeaturesLocked()
 	p.mu.Unlock()
-	if valid && err != nil {
+	if err != nil {
 		d.log.Warn("the node does not offer own kernels", "why", err)
 	}
 	if has != had {
@@ -63,7 +98,7 @@ func (d *device) compilerFaultLocked() string {
 }
 
 // ownKernelFeaturesLocked returns those of record.FeatureOwnKernels and record.FeatureOpenKernels that the node has. A
-// GPU must first pass its test, unless the provider tests nothing.
+// GPU must first pass its test, unless the provider leaves that to the first lease that needs it.
 func (p *Provider) ownKernelFeaturesLocked() record.Features {
 	features := record.FeatureOwnKernels | record.FeatureOpenKernels
 	for _, d := range p.devices {

@@ -28,6 +28,10 @@ func (h partsHost) Versions(l *lease.Lease) string            { return h.p.versi
 func (h partsHost) YieldChallenges(on record.DeviceSet)       { h.p.yieldChallenges(on) }
 func (h partsHost) RunFailed(l *lease.Lease, err error) error { return h.p.runFailed(l, err) }
 
+func (h partsHost) TestCompilers(ctx context.Context, l *lease.Lease) error {
+	return h.p.testCompilersFor(ctx, l)
+}
+
 // These methods complete recompute.Host.
 
 func (h partsHost) NoteEvidenceSlot(refusal error) { h.p.noteEvidenceSlot(refusal) }

@@ -41,6 +41,8 @@ type Setup struct {
 	Isolate uint32 `cbor:"26,keyasint,omitempty"`
 	// Private names the directories that even a worker with a GPU driver must not read. Each name ends with a NUL.
 	Private string `cbor:"27,keyasint,omitempty"`
+	// Blamed holds the Blame of earlier faults. Each ends with a newline.
+	Blamed string `cbor:"28,keyasint,omitempty"`
 }
 
 // A Hello describes a worker and its device. The agent never opens a device itself, so it relies on the Hello to
@@ -86,6 +88,8 @@ type Fault struct {
 	Hung bool `cbor:"4,keyasint,omitempty"`
 	// Compiler says that the device works, but has failed to compile an own kernel or has compiled it wrongly.
 	Compiler bool `cbor:"5,keyasint,omitempty"`
+	// Blame adds that only one kernel is affected, and names it together with the way in which it was compiled.
+	Blame string `cbor:"6,keyasint,omitempty"`
 }
 
 // A Kernel names the fast kernel that a device is about to run alone, or none. If Wrong is set, the kernel has failed

@@ -53,6 +53,7 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 			w.fail(frame.Fault{Device: uint8(i), Lost: true, Hung: errors.Is(why, device.ErrHung)}, why)
 		})
 		if !s.Measures {
+			d.UseFallbacks(strings.Fields(s.Blamed))
 			w.reportFaults(d, uint8(i))
 		}
 	}
@@ -65,8 +66,12 @@ func (w *process) reportFaults(d *device.Device, index uint8) {
 	// failure is no fault of the device.
 	isBehindDriver := hasDriver(d.Info().Backend)
 	d.OnFault(func(why error) {
-		if inCompiler := errors.Is(why, device.ErrCompiler); inCompiler || isBehindDriver {
-			w.fail(frame.Fault{Device: index, Compiler: inCompiler}, why)
+		f := frame.Fault{Device: index, Compiler: errors.Is(why, device.ErrCompiler)}
+		if wrong, ok := errors.AsType[*device.Miscompilation](why); ok {
+			f.Blame = wrong.Blame
+		}
+		if f.Compiler || isBehindDriver {
+			w.fail(f, why)
 		}
 	})
 }

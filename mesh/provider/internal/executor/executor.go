@@ -53,6 +53,8 @@ type Host interface {
 	Versions(*lease.Lease) string
 	// YieldChallenges stops the gateways' device tests on some devices, except for tests that a job is waiting for.
 	YieldChallenges(record.DeviceSet)
+	// TestCompilers returns an error if the lease has own kernels, and one of its devices cannot be trusted with them.
+	TestCompilers(context.Context, *lease.Lease) error
 	// RunFailed draws conclusions about a lease's devices from an error of its worker, and returns the error to report.
 	RunFailed(*lease.Lease, error) error
 }
@@ -82,8 +84,12 @@ func New(e *env.Env, h Host, c Config) *Executor {
 }
 
 // Execute runs a lease's task, and returns the event with its receipt.
-// After the fault of a GPU's fast kernel, the task starts again under the same lease, which uses none of its retries.
+// After the fault of a GPU's fast kernel, or a wrong result of an own kernel, the task starts again under the same
+// lease, which uses none of its retries.
 func (ex *Executor) Execute(ctx context.Context, l *lease.Lease, q wire.StartRequest) (wire.LeaseEvent, error) {
+	if err := ex.host.TestCompilers(ctx, l); err != nil {
+		return wire.LeaseEvent{}, lease.Lost(err)
+	}
 	for isSearching := false; ; {
 		end, err := ex.executeOnce(ctx, l, q, isSearching)
 		faulty, runsAgain := errors.AsType[*sandbox.KernelError](err)
