@@ -71,7 +71,8 @@ result cuMemFree_v2(address at) {
 
 result cuCtxSetLimit(int which, size_t value) {
   FILE *log = fopen(LOG, "a");
-  return fprintf(log, "limit %d is %zu\n", which, value), fclose(log), OK;
+  if (log) fprintf(log, "limit %d is %zu\n", which, value), fclose(log);
+  return OK;
 }
 
 static void report(kernel *k, int trap) {
