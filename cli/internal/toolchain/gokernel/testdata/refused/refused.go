@@ -180,4 +180,4 @@ func returnsText() mixed { return mixed{} } // refused: which no array holds
 func returnsTooMuch() (out [1<<20 + 1]int32) { return } // refused: at most 4 MiB
 
 //idlemesh:kernel
-func (named) method() {} // refused: neither a method nor generic
+func (mixed) method() {} // refused: neither a method nor generic
