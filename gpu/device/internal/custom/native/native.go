@@ -17,6 +17,7 @@
 package native
 
 import (
+	"cmp"
 	"math"
 	"runtime"
 	"slices"
@@ -133,6 +134,10 @@ func (k *Kernel) compile(launch specialize.Launch) *variant {
 	v.scalar = k.load(generate(p))
 	if launch.Known == nil {
 		return v
+	}
+	if specialize.ConvertsToIndex(p) {
+		launch.MayGiveUp = true
+		p = cmp.Or(specialize.Program(k.Program, launch), p)
 	}
 	if vectors := spmd.Vectorize(p, Lanes, uint32(launch.Uniforms[ir.RowSize])); vectors != nil {
 		v.vector, v.addsToSums = k.load(generateVectors(vectors)), vectors.AddsToSums

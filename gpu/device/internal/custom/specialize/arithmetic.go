@@ -20,7 +20,20 @@ func (s *pass) spanOf(r ir.Reg) span {
 	if narrow := s.extendedBy(r); narrow != 0 {
 		return s.spans[r].intersect(s.spanOf(narrow))
 	}
+	if term, c, ok := s.asExactSum(r); ok {
+		return s.spans[r].intersect(sum(s.spans[term], span{c, c}))
+	}
 	return s.spans[r]
+}
+
+// asExactSum returns the term and the constant of which r is the sum, if that cannot wrap on the current path.
+func (s *pass) asExactSum(r ir.Reg) (term ir.Reg, c int64, ok bool) {
+	t := s.TypeOf(r)
+	if t != ir.I32 || s.addend(r) == 0 {
+		return 0, 0, false
+	}
+	term, c = s.Definition(r).A, t.Signed(s.addend(r))
+	return term, c, sum(s.spans[term], span{c, c}).fits32()
 }
 
 // extendedBy returns the I32 of which r is the extension with its sign, or zero.
@@ -41,6 +54,9 @@ func (s *pass) learn(r ir.Reg, within span) {
 	before := s.spans[r]
 	s.spans[r] = known.intersect(within)
 	s.record(func() { s.spans[r] = before })
+	if term, c, ok := s.asExactSum(r); ok {
+		s.learn(term, sum(s.spans[r], span{-c, -c}))
+	}
 }
 
 // constantIfKnown returns a constant if r can have only one value, and otherwise r.
@@ -60,7 +76,7 @@ func (s *pass) decide(c ir.Cond) (_ ir.Cond, isPossible bool) {
 		return ir.Cond{}, holds
 	}
 	if s.TypeOf(c.X).IsFloat() {
-		return c, true
+		return s.decideFloats(c)
 	}
 	x, y := s.spanOf(c.X), s.spanOf(c.Y)
 	isImpossible := func(outcome bool) bool {

@@ -53,6 +53,9 @@ func (s *pass) addEdge(label uint32, c ir.Cond) {
 		e.values = append(e.values, fact{s.values[r], s.spanOf(s.values[r])})
 	}
 	s.forgetSince(e.time)
+	if len(s.edges[label]) == 0 {
+		s.labels[label] = s.NewLabel()
+	}
 	s.edges[label] = append(s.edges[label], e)
 	s.effort += len(e.values)
 }
@@ -62,6 +65,7 @@ func (s *pass) jump(in ir.Instr) {
 		s.repeat()
 		return
 	}
+	s.noteTest(in.Cond)
 	c, isPossible := s.decide(in.Cond)
 	if !isPossible {
 		return
@@ -71,7 +75,7 @@ func (s *pass) jump(in ir.Instr) {
 		s.isDead, s.delayed = true, &in
 		return
 	}
-	s.JumpIf(c, in.Imm)
+	s.JumpIf(c, s.labels[in.Imm])
 	s.assume(c.Not())
 }
 
@@ -84,12 +88,13 @@ func (s *pass) join(label uint32) {
 		s.addEdge(label, ir.Cond{})
 	}
 	if s.delayed != nil && s.delayed.Imm != label {
-		s.JumpIf(ir.Cond{}, s.delayed.Imm)
+		s.JumpIf(ir.Cond{}, s.labels[s.delayed.Imm])
 	}
 	s.isDead, s.delayed = false, nil
-	s.Place(label)
+	s.Place(s.labels[label])
 	s.blocks++
 	edges := s.edges[label]
+	s.edges[label] = nil // An unrolled loop comes here again.
 	s.forgetSince(edges[0].time)
 	if len(edges) == 1 {
 		s.assume(edges[0].condition)
@@ -136,7 +141,7 @@ func (s *pass) leavesLoop(e edge, value ir.Reg) bool {
 		return false
 	}
 	for depth, l := range e.loops {
-		if depth >= len(s.loops) || s.loops[depth].label != l.label {
+		if l.unrolling == nil && (depth >= len(s.loops) || s.loops[depth].label != l.label) {
 			return value >= l.firstRegister
 		}
 	}

@@ -9,8 +9,9 @@ import (
 // A loop is one that is being translated.
 type loop struct {
 	label         uint32
-	start         int    // the position of its Loop in the result, or -1 if no path reaches it
-	firstRegister ir.Reg // the first that the loop has defined
+	unrolling     *unrolling // nil if it stays a loop
+	start         int        // the position of its Loop in the result, or -1 if there is none
+	firstRegister ir.Reg     // the first that the loop has defined
 	phis          []phi
 	repeats       bool // A path reaches its backward jump.
 }
@@ -60,15 +61,18 @@ func (s *pass) guessAbout(v loopVariable, initial fact) phi {
 	return p
 }
 
-// openLoop starts the loop at a position of the source.
-func (s *pass) openLoop(position int) {
-	l := loop{label: s.source.Code[position].Imm, start: -1, firstRegister: ir.Reg(len(s.result.Registers))}
-	if s.isDead {
+// openLoop starts the loop at the current position.
+func (s *pass) openLoop() {
+	l := loop{label: s.source.Code[s.position].Imm, start: -1, firstRegister: ir.Reg(len(s.result.Registers))}
+	if !s.isDead {
+		l.unrolling = s.startUnrolling(l.label)
+	}
+	if s.isDead || l.unrolling != nil {
 		s.loops = append(s.loops, l)
 		return
 	}
 	isAssigned := make([]bool, len(s.source.Registers))
-	for _, in := range s.source.Code[position+1:] {
+	for _, in := range s.source.Code[s.position+1:] {
 		if in.Op == ir.Jump && in.Imm == l.label {
 			break
 		}
@@ -86,7 +90,8 @@ func (s *pass) openLoop(position int) {
 	}
 	l.start = len(s.result.Code)
 	s.blocks++
-	s.Emit(ir.Instr{Op: ir.Loop, Imm: l.label})
+	s.labels[l.label] = s.NewLabel()
+	s.Emit(ir.Instr{Op: ir.Loop, Imm: s.labels[l.label]})
 	for _, p := range l.phis {
 		s.values[p.source] = s.asType(s.source.TypeOf(p.source), p.variable)
 	}
@@ -98,6 +103,10 @@ func (s *pass) openLoop(position int) {
 // guesses, then those hold in all iterations, by induction.
 func (s *pass) repeat() {
 	l := &s.loops[len(s.loops)-1]
+	if l.unrolling != nil {
+		s.unrollNext()
+		return
+	}
 	var variables, values []ir.Reg
 	for _, p := range l.phis {
 		next := s.factAbout(p.source)
@@ -108,7 +117,7 @@ func (s *pass) repeat() {
 		values = append(values, s.asType(s.TypeOf(p.variable), next.value))
 	}
 	s.Assign(variables, values)
-	s.JumpIf(ir.Cond{}, l.label)
+	s.JumpIf(ir.Cond{}, s.labels[l.label])
 	l.repeats, s.isDead = true, true
 }
 

@@ -1,9 +1,9 @@
 // Package specialize compiles a kernel's program again, for the values that some of its uniforms have in a launch.
 //
 // The result has the same rows, cells, faults and fuel as the original. It is faster because constants are folded,
-// checks that the ranges of their operands decide are gone, and 64-bit arithmetic on small numbers takes 32 bits. It is
-// also in the form that package spmd needs: only a phi node is assigned more than once, and each loop ends with its
-// only backward jump.
+// short loops are unrolled, checks that the ranges of their operands decide are gone, and 64-bit arithmetic on small
+// numbers takes 32 bits. It is also in the form that package spmd needs: only a phi node is assigned more than once,
+// and each loop ends with its only backward jump.
 //
 // The time is bounded whatever the program, and the functions are safe for concurrent use. Package ir has the terms.
 package specialize
@@ -19,7 +19,7 @@ const (
 	maxCode   = 1 << 14
 	maxDepth  = 12      // of loops
 	maxEffort = 1 << 19 // counts the live variables at all jumps of one pass
-	maxPasses = 8       // that may guess the ranges of loops' variables
+	maxPasses = 10      // that may guess the ranges of loops' variables
 )
 
 // A Launch says what the specialised program may assume.
@@ -29,6 +29,8 @@ type Launch struct {
 	Uniforms []uint64
 	// LastItem is an upper bound of the items' numbers.
 	LastItem uint32
+	// MayGiveUp allows the program further faults, for a caller that runs every item with a fault again by other means.
+	MayGiveUp bool
 }
 
 // Decisive returns the indices of the uniforms that are worth knowing, because they decide addresses, divisors or
@@ -64,7 +66,11 @@ func Program(p *ir.Program, launch Launch) *ir.Program {
 	if depth > maxDepth {
 		return nil
 	}
-	live, guesses := source.LiveAtLabels(), map[loopVariable]guess{}
+	live, guesses, staysLoop := source.LiveAtLabels(), map[loopVariable]guess{}, make([]bool, source.Labels)
+	isIndex := make([]bool, len(source.Registers))
+	if launch.MayGiveUp {
+		isIndex = findIndices(source)
+	}
 	// The first pass guesses that no loop changes its variables. Each further one widens the guesses that were wrong.
 	for count := 0; ; count++ {
 		result := *p
@@ -72,7 +78,8 @@ func Program(p *ir.Program, launch Launch) *ir.Program {
 		s := &pass{
 			Builder: ir.NewBuilder(&result), source: source, result: &result, launch: launch, live: live,
 			values: make([]ir.Reg, len(source.Registers)), edges: make([][]edge, source.Labels),
-			loads: map[ir.Instr]ir.Reg{}, guesses: guesses, mayGuess: count < maxPasses,
+			labels: make([]uint32, source.Labels), loads: map[ir.Instr]ir.Reg{}, isSmall: map[ir.Reg]bool{},
+			isIndex: isIndex, guesses: guesses, staysLoop: staysLoop, mayGuess: count < maxPasses,
 		}
 		if !s.run() {
 			return nil
@@ -84,19 +91,24 @@ func Program(p *ir.Program, launch Launch) *ir.Program {
 	}
 }
 
-// A pass translates the program once. Its labels have the numbers of the source's.
+// A pass translates the program once.
 type pass struct {
 	*ir.Builder
 	source, result *ir.Program
 	launch         Launch
 	live           []ir.Set // for each label
+	isIndex        []bool   // for each register of the source; all false unless the launch may give up
+	position       int      // of the current instruction in the source
+	steps          int      // counts the instructions so far
 	values         []ir.Reg // the register of the result that now has the value of each one of the source
 
-	spans []span              // for each register of the result, on the current path
-	loads map[ir.Instr]ir.Reg // those on the current path from windows that never change
-	log   []entry             // the changes to spans and loads, oldest first
-	clock int                 // counts those changes
+	spans   []span              // for each register of the result, on the current path
+	loads   map[ir.Instr]ir.Reg // those on the current path from windows that never change
+	isSmall map[ir.Reg]bool     // the floats that are known to be small on the current path
+	log     []entry             // the changes to those three, oldest first
+	clock   int                 // counts those changes
 
+	labels  []uint32  // the label of the result for each one that has edges
 	edges   [][]edge  // for each label
 	isDead  bool      // No path reaches the current instruction.
 	delayed *ir.Instr // a jump without a condition, which is not needed if its label comes next
@@ -105,23 +117,23 @@ type pass struct {
 	effort  int
 
 	guesses                   map[loopVariable]guess
+	staysLoop                 []bool // for each label
 	mayGuess, hasGuessedWrong bool
 }
 
 // run translates all instructions. It returns false if that takes too long.
 func (s *pass) run() bool {
-	for range s.source.Labels {
-		s.NewLabel()
-	}
-	for i, in := range s.source.Code {
-		s.KeepsInPlace = len(s.loops) == 0
+	for ; s.position < len(s.source.Code); s.position++ {
+		in := s.source.Code[s.position]
+		s.steps++
+		s.KeepsInPlace = len(s.loops) == 0 || s.loops[0].unrolling != nil
 		switch {
 		case s.effort > maxEffort:
 			return false
 		case in.Op == ir.Label:
 			s.join(in.Imm)
 		case in.Op == ir.Loop:
-			s.openLoop(i)
+			s.openLoop()
 		case in.Op == ir.EndLoop:
 			s.closeLoop()
 		case in.Op == ir.Return && s.isDead:
@@ -153,6 +165,12 @@ func (s *pass) instruction(in ir.Instr) {
 		s.store(in)
 	case ir.Accumulate, ir.Return:
 		s.Emit(in)
+	case ir.Convert:
+		if _, isConst := s.ConstValue(in.A); s.isIndex[dst] && s.TypeOf(in.A).IsFloat() && !t.IsFloat() && !isConst {
+			s.values[dst] = s.convertSmall(t, in.A)
+			return
+		}
+		fallthrough
 	default:
 		s.values[dst] = s.compute(t, in)
 	}
@@ -175,10 +193,11 @@ func (s *pass) stop(in ir.Instr) {
 		return
 	}
 	s.StopIf(c, ir.Fault(in.Imm))
-	s.isDead = c.Test == ir.Always
-	if !s.isDead {
-		s.assume(c.Not())
+	if c.Test == ir.Always {
+		s.isDead = true
+		return
 	}
+	s.assume(c.Not())
 }
 
 // store emits a Store. It merges one that clears a word with one that has cleared the word before, so that a row of

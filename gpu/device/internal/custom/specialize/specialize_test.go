@@ -44,6 +44,21 @@ func TestOnlyUniformsThatDecideSomethingAreWorthKnowing(t *testing.T) {
 	}
 }
 
+func TestOnlyAShortLoopIsUnrolled(t *testing.T) {
+	for count, want := range map[uint64]int{0: 0, 5: 5, maxUnrolledIterations: maxUnrolledIterations, 17: 1, 1000: 1} {
+		p, loads := summation(), 0
+		q := Program(p, Launch{Known: Decisive(p), Uniforms: []uint64{lengthUniform: 1000, countUniform: count}})
+		for _, in := range q.Code {
+			if in.Op == ir.Load {
+				loads++
+			}
+		}
+		if loads != want {
+			t.Errorf("a loop of %d iterations has become %d loads, want %d", count, loads, want)
+		}
+	}
+}
+
 func TestCheckLeavesLoopOnlyIfItCannotFail(t *testing.T) {
 	for _, c := range []struct {
 		count, length uint64

@@ -100,7 +100,9 @@ func (b *body) instruction(i int) {
 	case ir.Jump:
 		b.jump(i, in)
 	case ir.Stop:
-		b.stop(i, in.Cond)
+		if !b.isCheckedLater(i) {
+			b.stop(i, in.Cond)
+		}
 	case ir.Store:
 		b.storePrivate(in)
 	case ir.Accumulate:
@@ -186,6 +188,21 @@ func (b *body) assign(i int, r ir.Reg, v value) {
 // snapshot returns a copy of a variable.
 func (e *emitter) snapshot(r ir.Reg) ir.Reg {
 	return e.define(e.typeOf(r), e.out.IsVector[r], ir.Instr{Op: ir.Move, A: r})
+}
+
+// isCheckedLater reports whether the instruction at a position checks the fuel, and another such check follows before
+// any jump or accumulation. Fuel only falls, so the gang would give up there too.
+func (b *body) isCheckedLater(i int) bool {
+	checksFuel := func(in ir.Instr) bool { return in.Op == ir.Stop && ir.Fault(in.Imm).Kind() == ir.OutOfFuel }
+	if !checksFuel(b.source.Code[i]) {
+		return false
+	}
+	for _, in := range b.source.Code[i+1:] {
+		if checksFuel(in) || in.Dst == 0 && in.Op != ir.Stop && in.Op != ir.Store {
+			return checksFuel(in)
+		}
+	}
+	return false
 }
 
 // stop emits a check, at which the gang gives up if an active item faults.

@@ -113,7 +113,9 @@ func (g *indexer) expression(t ir.Type, depth int) {
 		g.leaf(t)
 		return
 	}
-	switch choice := g.IntN(10); choice {
+	switch choice := g.IntN(11); choice {
+	case 10:
+		g.throughFloat(t, depth-1)
 	case 0, 1:
 		g.expression(t, depth-1)
 		g.expression(t, g.IntN(depth))
@@ -143,6 +145,16 @@ func (g *indexer) expression(t ir.Type, depth int) {
 	default:
 		g.load(t, depth-1)
 	}
+}
+
+// throughFloat writes an integer that is scaled as a float, and converted back with saturation.
+func (g *indexer) throughFloat(t ir.Type, depth int) {
+	const f32FromI32, f64FromI32, f32Mul, f64Mul = 0xb2, 0xb7, 0x94, 0xa2
+	isWide := g.Uint32N(2)
+	float, scale := ir.F32-ir.Type(isWide), []float64{0.3, -0.7, 1.5, 1, 1 << 24, 1 << 57, math.Inf(1)}[g.IntN(7)]
+	g.expression(ir.I32, depth)
+	g.Op([]byte{f32FromI32, f64FromI32}[isWide]).Const(float, float.Round(scale)).Op([]byte{f32Mul, f64Mul}[isWide])
+	g.Op(Prefix, 4*uint32(ir.I32-t)+2*isWide+g.Uint32N(2))
 }
 
 func (g *indexer) leaf(t ir.Type) {
