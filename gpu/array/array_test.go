@@ -192,3 +192,16 @@ func TestConcurrentUse(t *testing.T) {
 	}
 	group.Wait()
 }
+
+func TestStartOfASortEqualsThatOfTheWhole(t *testing.T) {
+	x := array.Arange(3*200).Mul(7919).Mod(61).Reshape(3, 200)
+	for _, index := range []string{":, :10", "1, 3:40:7", "..., 0", "::2, 5:5", ":, 9::-1", ":, -3:", "1"} {
+		for _, sort := range []func(int) *array.Array{x.Sort, x.ArgSort} {
+			whole := sort(1)
+			must(0, array.Eval(whole))
+			if have, want := sort(1).At(index), whole.At(index); have.String() != want.String() {
+				t.Errorf("at %s: %v, want %v", index, have, want)
+			}
+		}
+	}
+}

@@ -79,7 +79,8 @@ type Tensor struct {
 	token   *runToken // set if a speculative run has treated the tensor as a temporary
 	isNamed bool      // the program uses it beyond one expression, so it is no temporary
 
-	isTraced bool // see Placeholder; it never changes
+	sortFlags uint16 // of a result of Sort, with isSorted
+	isTraced  bool   // see Placeholder; it never changes
 
 	cast atomic.Pointer[Tensor] // the last conversion of a constant, which a loop needs again
 

@@ -2,6 +2,7 @@ package lazy
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"idlemesh/gpu/kernel"
 )
@@ -81,7 +82,30 @@ func (t *Tensor) Sort(flags uint16, k int) *Tensor {
 	}
 	c := along(kernel.ArraySort, t.shape, last)
 	c.Flags, c.K = flags, uint32(k)
-	return Call{Command: c, Shape: Replaced(t.shape, last, k)}.On(dtype, t)
+	sorted := Call{Command: c, Shape: Replaced(t.shape, last, k)}.On(dtype, t)
+	sorted.sortFlags = isSorted | flags
+	return sorted
+}
+
+// isSorted is a bit that no flag of array_sort has.
+const isSorted = 1 << 15
+
+// partlySorted returns a stand-in for t of which a slice is the same. If t is a pending sort, and the slice takes only
+// the start of each row, the stand-in sorts no more than that.
+func (t *Tensor) partlySorted(axis int, strides []Stride) *Tensor {
+	const leastRatio = 4
+	last := len(t.shape) - 1
+	if t.sortFlags == 0 || axis+len(strides) <= last {
+		return t
+	}
+	t.graph.mu.Lock()
+	inputs := slices.Clone(t.inputs)
+	t.graph.mu.Unlock()
+	s := strides[last-axis]
+	if end := s.Start + (s.Count-1)*s.Step + 1; len(inputs) > 0 && end > 0 && leastRatio*end <= t.shape[last] {
+		return inputs[0].Sort(t.sortFlags&^isSorted, end)
+	}
+	return t
 }
 
 // NumbersPerCounter is how many random numbers the kernel makes of each value of its counter.

@@ -82,6 +82,7 @@ func (t *Tensor) Slice(axis int, strides ...Stride) *Tensor {
 // one node, whereas Slice and Reshape take two.
 func (t *Tensor) SliceAs(shape []int, axis int, strides ...Stride) *Tensor {
 	count := array.Count(shape)
+	t = t.partlySorted(axis, strides)
 	if count == t.len {
 		return t.Reshape(shape...)
 	}
