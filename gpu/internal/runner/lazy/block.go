@@ -99,11 +99,6 @@ func moveOn(c *kernel.Command, flag uint16, keepsFlag bool) {
 	}
 }
 
-func (g *Graph) copyWords(to, from *value, words int) {
-	c := kernel.Command{Op: kernel.Copy, Dst: asWords(to), A: asWords(from), M: 1, N: uint32(words)}
-	g.machine.Queue(&c, g.checker.Cost(&c))
-}
-
 // queueBlock queues the commands of a block. They end with a number of copies to the kept tensors, which it returns.
 func (g *Graph) queueBlock(b *block) (copies int) {
 	add := func(t *Tensor, inputs []*Tensor) {

@@ -179,6 +179,12 @@ func (g *Graph) resultOf(e *expression) *value {
 
 // store copies src to dst, which has the same shape and does not overlap it.
 func (g *Graph) store(dst, src *value) {
+	const maxPlainCopy = 1 << 24
+	if src.dtype() == kernel.F32 && dst.dtype() == kernel.F32 && src.isDense() && dst.isDense() && src.len == dst.len &&
+		src.len <= maxPlainCopy {
+		g.copyWords(dst, src, src.len) // This needs no program, so it costs the module and the device less.
+		return
+	}
 	e := &g.expression
 	e.compile(&node{recipe: recipe{shape: src.shape, len: src.len, dtype: src.dtype()}, value: src})
 	g.issue(e, dst)
@@ -195,4 +201,9 @@ func (g *Graph) computeInto(dst *value, n *node) {
 	default:
 		g.issue(g.prepare(n, dst), dst)
 	}
+}
+
+func (g *Graph) copyWords(to, from *value, words int) {
+	c := kernel.Command{Op: kernel.Copy, Dst: asWords(to), A: asWords(from), M: 1, N: uint32(words)}
+	g.machine.Queue(&c, g.checker.Cost(&c))
 }
