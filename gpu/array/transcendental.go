@@ -72,6 +72,8 @@ func (a *Array) ofTwo(x Operand, f func(a, b *Array) *Array) *Array {
 		t := resultType(a, b).inexact()
 		if a.typing == typed && b.typing == typed && a.dtype.isWhole() && b.dtype.isWhole() {
 			t = commonType(a.dtype.inexact(), b.dtype.inexact())
+		} else if a.typing == typed && a.dtype.isInteger() && b.isGoInteger() { // It need not fit, as it becomes a float.
+			t = a.dtype.inexact()
 		}
 		a, b := a.as(t), b.as(t)
 		a.requireReal()

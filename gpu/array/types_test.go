@@ -46,6 +46,7 @@ func TestOperationsKeepNumPysTypes(t *testing.T) {
 		{vector[float32](8, 0x1p-100, 0x1p100).Log2(), "float32 [3 -100 100]"},
 		{vector(1000, 1e-20, 1e9).Log10(), "float64 [3 -20 9]"},
 		{vector[int16](3).Hypot(vector[uint16](4)), "float32 [5]"},
+		{vector[uint16](0).Hypot(70000), "float32 [70000]"},
 		{vector[float32](1e-45, 0).Log10().Round().Equal(vector[float32](1e-45, 0).Log10()), "bool [false true]"},
 		{vector(1, 2).FFT(0), "complex128 [(3+0i) (-1+0i)]"},
 		{words.Add(-1), "-1 does not fit in uint32"},
