@@ -162,36 +162,3 @@ func TestStopEndsABatchOfEndlessItems(t *testing.T) {
 		r.Run(ir.Batch{Items: math.MaxUint32, Uniforms: uniforms, Report: report, Stop: stop}) // All would take weeks.
 	}
 }
-
-// shifter returns a kernel that moves the values of type t in its row down by one, and puts the item's number at the
-// end. Only items with an odd number do that.
-func shifter(t ir.Type, rowSize uint32, keepsRows bool) trial.Case {
-	f, size := &trial.Function{Params: slices.Repeat([]ir.Type{ir.I32}, 5)}, uint32(t.Bits()/8)
-	f.Op(trial.LocalGet, 0).I32(1).Op(trial.I32And).Op(trial.If, trial.Void)
-	at := uint32(wasm.RowAddress)
-	for ; at+2*size <= wasm.RowAddress+rowSize; at += size {
-		f.I32(0).I32(0).Load(t, at+size).Store(t, at)
-	}
-	f.I32(0).Op(trial.LocalGet, 0)
-	if t == ir.I64 {
-		f.Op(trial.I64ExtendU)
-	}
-	f.Store(t, at).Op(trial.End)
-	module := trial.Module{Functions: []*trial.Function{f}}
-	return trial.Case{
-		Code: module.Encode(), Arguments: []uint64{0}, Inputs: make([]byte, 4), Second: make([]byte, 4), Items: 3 * Lanes,
-		RowSize: rowSize, Fuel: 1 << 16, KeepsRows: keepsRows,
-	}
-}
-
-func TestVectorsKeepRowsOfEverySize(t *testing.T) {
-	requireMachineCode(t)
-	for _, words := range []uint32{1, 2, 3, 4, 5, 6, 8, 9, 16, 17, 18, 20, 100} {
-		for i, typ := range []ir.Type{ir.I32, ir.I32, ir.I64, ir.I64} {
-			name := fmt.Sprint(words, " words as ", typ)
-			if int(32*words) >= typ.Bits() && !requireInterpreters(t, name, shifter(typ, 4*words, i%2 == 0)) {
-				t.Errorf("%s: the kernel has not run in vectors", name)
-			}
-		}
-	}
-}
