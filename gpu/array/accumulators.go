@@ -27,13 +27,13 @@ type Minima struct{ cells *cells }
 type Maxima struct{ cells *cells }
 
 // NewSums returns n cells that are zero.
-func NewSums(n int) Sums { return Sums{newCells(sumList, n)} }
+func NewSums(n int) Sums { return Sums{newCells(sumList, n, 1)} }
 
 // NewMinima returns n cells that are math.MaxInt64.
-func NewMinima(n int) Minima { return Minima{newCells(minimumList, n)} }
+func NewMinima(n int) Minima { return Minima{newCells(minimumList, n, 1)} }
 
 // NewMaxima returns n cells that are math.MinInt64.
-func NewMaxima(n int) Maxima { return Maxima{newCells(maximumList, n)} }
+func NewMaxima(n int) Maxima { return Maxima{newCells(maximumList, n, 1)} }
 
 // Add adds value to a cell. The sum wraps around on overflow.
 func (s Sums) Add(cell int, value int64) { s.cells.inModule()[cell] += value }

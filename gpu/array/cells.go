@@ -31,9 +31,18 @@ type cells struct {
 	// On the device they are a part of a launch's cells. The next launch with the same accumulators needs no copy.
 	joined *lazy.Tensor
 	offset int
+
+	belongsToStep bool // A Scan carries them from step to step, or a step has created them.
 }
 
-func newCells(list cellList, n int) *cells { return &cells{list: list, length: count([]int{n})} }
+// newCells returns the cells of n accumulators that each take some. Like make, it panics if there are too many.
+func newCells(list cellList, n, each int) *cells {
+	c := &cells{list: list}
+	if err := catch(func() { c.length, c.belongsToStep = count([]int{n, each}), isInStep() }); err != nil {
+		panic(err)
+	}
+	return c
+}
 
 func (c *cells) len() int {
 	if c == nil {
@@ -97,6 +106,9 @@ type cellLayout [listCount][]*cells
 func (l *cellLayout) add(c *cells) {
 	if c == nil {
 		abort.Errorf("the accumulator has not been created; use a function such as NewSums")
+	}
+	if c.length > 0 && !c.belongsToStep && isInStep() {
+		abort.Errorf("a step changes an accumulator that Scan does not know; pass it to Scan after the step")
 	}
 	if !slices.Contains(l[c.list], c) {
 		l[c.list] = append(l[c.list], c)

@@ -41,7 +41,7 @@ func formatOf[T float32 | float64]() floatFormat {
 
 // NewFloatSums returns n cells that are zero.
 func NewFloatSums[T float32 | float64](n int) FloatSums[T] {
-	return FloatSums[T]{NewSums(n * formatOf[T]().words)}
+	return FloatSums[T]{Sums{newCells(sumList, n, formatOf[T]().words)}}
 }
 
 // Len implements [Accumulator].

@@ -1,6 +1,8 @@
 package array
 
 import (
+	"reflect"
+	"runtime"
 	"slices"
 
 	"idlemesh/gpu/internal/runner/abort"
@@ -16,8 +18,8 @@ type StepFunc func(t *Array, state []*Array) (next, kept []*Array)
 // steps along a new first axis. A step then costs the module almost nothing.
 //
 // Scan calls step only once, to record its operations. What changes from step to step must therefore come from t or the
-// state, as in source.At(t), and not from a Go variable. The state keeps its shapes and types, and a step cannot read
-// an array that depends on it. Name the accumulators that the steps change after step.
+// state, as in source.At(t), and not from a Go variable or a generator. The state keeps its shapes and types, and a
+// step cannot read an array that depends on it. Name the accumulators that the steps change after step.
 //
 // If anything fails, all arrays of the state do.
 func Scan(steps int, state []*Array, step StepFunc, accumulators ...Accumulator) (final, kept []*Array) {
@@ -27,7 +29,7 @@ func Scan(steps int, state []*Array, step StepFunc, accumulators ...Accumulator)
 		s.Index = graph().Placeholder(kernel.I32)
 		index := integers(Int32, s.Index, between(0, max(count([]int{steps}), 1)-1))
 		before := s.enter(state, accumulators)
-		next, results := step(index, slices.Clone(before))
+		next, results := record(step, index, slices.Clone(before))
 		returned = len(results)
 		s.leave(before, next, results)
 		final, kept = s.run(steps, before, results)
@@ -40,6 +42,31 @@ func Scan(steps int, state []*Array, step StepFunc, accumulators ...Accumulator)
 		return slices.Repeat(failed, len(state)), slices.Repeat(failed, returned)
 	}
 	return final, kept
+}
+
+// record calls a step, within which isInStep reports true.
+func record(step StepFunc, t *Array, state []*Array) (next, kept []*Array) {
+	graph().Steps.Add(1)
+	defer graph().Steps.Add(-1)
+	return step(t, state)
+}
+
+// isInStep reports whether this goroutine is recording a step. What a step does in the module happens only once, so
+// anything that should differ between steps is refused there.
+func isInStep() bool {
+	if graph().Steps.Load() == 0 {
+		return false
+	}
+	const maxDepth = 1024
+	counters, name := make([]uintptr, maxDepth), reflect.TypeFor[Error]().PkgPath()+".record"
+	frames := runtime.CallersFrames(counters[:runtime.Callers(0, counters)])
+	for more := true; more; {
+		var frame runtime.Frame
+		if frame, more = frames.Next(); frame.Function == name {
+			return true
+		}
+	}
+	return false
 }
 
 // A scan is one call of Scan. Its tensors of the state are the parts of the arrays, and then the accumulators' cells.
@@ -88,6 +115,7 @@ func (s *scan) enter(state []*Array, accumulators []Accumulator) (before []*Arra
 		if c := a.state(); c.len() > 0 && !slices.Contains(s.cells, c) {
 			s.cells, s.saved = append(s.cells, c), append(s.saved, *c)
 			c.setTensor(s.standIns(c.tensor())[0], 0)
+			c.belongsToStep = true
 		}
 	}
 	return before
@@ -121,6 +149,7 @@ func (s *scan) run(steps int, state, results []*Array) (final, kept []*Array) {
 	}
 	for i, c := range s.cells {
 		c.setTensor(last[i], 0)
+		c.belongsToStep = s.saved[i].belongsToStep
 	}
 	for i, a := range results {
 		kept[i], stacked = a.takeParts(stacked)

@@ -93,10 +93,10 @@ func TestScanRefusesWhatOneCallCannotRecord(t *testing.T) {
 		"float64 [3] after it":             scan(func(x *array.Array) *array.Array { return x.AsType(array.Float64) }),
 		"must return what is needed later": leaked.Sum(),
 		"an array of another Scan's step":  scan(func(x *array.Array) *array.Array { return x.Add(other) }),
-		"depends on the state of a Scan": func() *array.Array {
-			scan(func(x *array.Array) *array.Array { array.Map(countAndFail, x.AsType(array.Int64), sums); return x })
-			return sums.Array()
-		}(),
+		"pass it to Scan after the step": scan(func(*array.Array) *array.Array {
+			return array.Map(countAndFail, array.Iota(3), sums)
+		}),
+		"would get the same numbers": scan(func(x *array.Array) *array.Array { return x.Add(array.NewRandom(1).Normal(3)) }),
 	} {
 		if err := array.Eval(have); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("the error is %v, want %s", err, want)

@@ -77,7 +77,11 @@ func MapAll(kernel any, args ...any) (results []*Array, err error) {
 	return results, err
 }
 
-const wordSize = 4
+const (
+	wordSize = 4
+	// fuelPerElement is about what an item uses in the time that an elementwise operation takes for an element.
+	fuelPerElement = 32
+)
 
 // Positions is the result of Iota.
 type Positions struct{ shape []int }
@@ -115,7 +119,8 @@ func (m *mapping) run(args []any) *lazy.Tensor {
 		m.countRows()
 	}
 	rows := m.launch()
-	if !isDeferred {
+	// The first call tells how long an item takes, and so how much work the graph may gather.
+	if !m.hasRun.Swap(true) || !isDeferred {
 		abort.On(rows.Err())
 	}
 	return rows
@@ -191,6 +196,7 @@ func (m *mapping) launch() *lazy.Tensor {
 	call := &placed.LaunchPlan
 	call.Kernel, call.Origin = m.signature, &placed.callSite
 	call.Items, call.RowSize, call.KeepsRows = uint32(items), uint32(m.rowSize), m.pointers > 0
+	call.Work = items * (1 + int(m.estimate.Load())/fuelPerElement)
 	call.Arguments = make([]kernel.Argument, 0, 2*len(m.arguments))
 	tensors := make([]*lazy.Tensor, 0, 8) // A constant capacity keeps it off the heap.
 	for i := range m.arguments {
@@ -233,6 +239,9 @@ func (m *mapping) firstRows() *lazy.Tensor {
 // countRows runs the items without any effect, and learns how many rows each appends to each list. It then gives the
 // lists the cells that take those rows.
 func (m *mapping) countRows() {
+	if isInStep() {
+		abort.Errorf("kernel %s appends to a list, whose length a step of Scan cannot know; write the loop with for", m.name)
+	}
 	rows, counter := m.launch(), m.rowSize/wordSize-m.lists
 	for i := range m.arguments {
 		arg := &m.arguments[i]

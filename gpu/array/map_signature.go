@@ -24,7 +24,8 @@ type signature struct {
 	isDirect        bool // The row is exactly one result, whose numbers are real.
 
 	spare    atomic.Pointer[[]argument] // zeroed
-	estimate uint32                     // of an item's fuel, from the last launch; the graph's lock guards it
+	hasRun   atomic.Bool
+	estimate atomic.Uint32 // of an item's fuel, from the last launch
 }
 
 // A parameter describes what a kernel takes.
@@ -142,11 +143,11 @@ func (s *signature) addResult(typ reflect.Type) {
 // Launch implements lazy.OwnKernel.
 func (*signature) Launch(cmds []kernel.Command, requests []lazy.Request, times int) (faulted int, err error) {
 	for i := range requests {
-		requests[i].Estimate = requests[i].Kernel.(*signature).estimate
+		requests[i].Estimate = requests[i].Kernel.(*signature).estimate.Load()
 	}
 	faulted, err = launchList(cmds, requests, times)
 	for i := range requests {
-		requests[i].Kernel.(*signature).estimate = requests[i].Estimate
+		requests[i].Kernel.(*signature).estimate.Store(requests[i].Estimate)
 	}
 	return faulted, err
 }

@@ -40,6 +40,9 @@ const (
 
 // A Graph holds the tensors of one device.
 type Graph struct {
+	// Steps is where a caller may count the steps that it is tracing.
+	Steps atomic.Int32
+
 	mu      sync.Mutex
 	device  machine.Device
 	machine *machine.Machine

@@ -24,6 +24,8 @@ type LaunchPlan struct {
 	// The arguments that are inputs stand for the launch's tensors in their order.
 	kernel.Map
 	Origin Origin
+	// Work is the number of elementwise results that take as long.
+	Work int
 }
 
 // An Origin is the place in the program that has asked for a launch.
@@ -68,7 +70,7 @@ func (l *launches) errorOf(number int) error {
 // bytes of the last tensor, which the kernel overwrites unless that has another use. The result must not be empty.
 func (g *Graph) Launch(c *LaunchPlan, dtype kernel.DType, shape []int, tensors ...*Tensor) *Tensor {
 	t := g.newLaunch(c, dtype, shape)
-	return g.add(t, max(t.len, int(c.Items)), tensors)
+	return g.add(t, max(t.len, c.Work), tensors)
 }
 
 // LaunchWithCells also gives the call accumulators, and returns what they hold afterwards.
@@ -78,7 +80,7 @@ func (g *Graph) LaunchWithCells(
 	// The launch changes the result of another node, so none of these three may be computed a second time.
 	named := func(t *Tensor, compute computeFunc, inputs ...*Tensor) *Tensor {
 		t.isNamed, t.compute = true, compute
-		return g.add(t, max(t.len, int(c.Items)), inputs)
+		return g.add(t, max(t.len, c.Work), inputs)
 	}
 	like := func() *Tensor { return g.newTensor(general, cells.dtype, cells.shape) }
 	private := named(like(), func(g *Graph, in []*value) *value { return g.writable(in[0]) }, cells)
