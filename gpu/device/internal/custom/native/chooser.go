@@ -25,14 +25,18 @@ const (
 	// sampleTime is long enough to hide the clock's cost and cold caches.
 	sampleTime = 20 * time.Microsecond
 	maxSample  = 1 << 14
-	// These say how much longer a pause takes than the slower half of a trial.
+	// settledPause says how much longer than the slower half of a trial the pause takes, once the votes are at an end.
+	// Before that, the choice may be wrong, so the pause is only openPause samples.
 	settledPause, openPause = 128, 8
+	// firstPause is the first pause in items. A smaller launch would spend too much of its time on a trial.
+	firstPause = 1 << 10
 )
 
-func newChooser() chooser {
-	const firstPause = 1 << 10 // A launch with fewer items would spend too much of its time on a trial.
-	return chooser{votes: 1, pause: firstPause, sample: ir.GroupItems}
-}
+// newChooser returns a chooser that prefers vectors until two trials say otherwise.
+func newChooser() chooser { return chooser{votes: 2, pause: firstPause, sample: ir.GroupItems} }
+
+// postpone abandons the current trial.
+func (c *chooser) postpone() { c.pause, c.scalarCost = firstPause, 0 }
 
 // next returns the code for the next part of some items, and its length. That is whole groups, or all the items. The
 // caller must record a part that is timed.
@@ -62,11 +66,10 @@ func (c *chooser) record(items uint32, fuel uint64, elapsed time.Duration) {
 		vote *= maxVotes
 	}
 	c.votes = min(max(c.votes+vote, 1-maxVotes), maxVotes)
-	pause := float64(openPause)
+	c.pause = openPause * uint64(items)
 	if c.votes == maxVotes || c.votes == 1-maxVotes {
-		pause = settledPause
+		c.pause = uint64(settledPause * float64(items) * ratio)
 	}
-	c.pause = uint64(pause * float64(items) * ratio)
 	groups := int64(items) * int64(sampleTime) / int64(elapsed) / ir.GroupItems
 	c.sample, c.scalarCost = uint32(min(max(groups, 1)*ir.GroupItems, maxSample)), 0
 }

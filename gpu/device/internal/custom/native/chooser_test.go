@@ -36,3 +36,12 @@ func TestChooserFollowsTheFasterCode(t *testing.T) {
 		}
 	}
 }
+
+func TestOnePreemptedTrialKeepsVectors(t *testing.T) {
+	c := newChooser()
+	c.record(ir.GroupItems, 1, time.Millisecond)
+	c.record(ir.GroupItems, 1, time.Second)
+	if usesVectors, _, _ := c.next(ir.GroupItems); !usesVectors {
+		t.Error("the chooser has turned to scalar code")
+	}
+}

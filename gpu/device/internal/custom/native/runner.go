@@ -129,7 +129,11 @@ func (v *variantRunner) run(b *ir.Batch) {
 		} else {
 			v.runScalar(p, p.done+count)
 		}
-		if isTimed {
+		switch {
+		case !isTimed:
+		case b.Report.FirstFault != 0: // Items that run out of fuel say nothing about the launch that repeats them.
+			v.chooser.postpone()
+		default:
 			v.chooser.record(count, b.Report.Fuel-fuel, time.Since(start))
 		}
 	}
