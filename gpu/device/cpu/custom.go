@@ -1,6 +1,7 @@
 package cpu
 
 import (
+	"cmp"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -19,11 +20,15 @@ type ownKernels struct {
 }
 
 // An ownKernel keeps its idle runners, whose frames a short launch could not afford to copy.
-type ownKernel struct{ runners sync.Pool }
+type ownKernel struct {
+	runners sync.Pool
+	// meanFuel is that of an item in the last call, or zero before the first.
+	meanFuel atomic.Uint64
+}
 
 func compileOwn(p *ir.Program) (*ownKernel, error) {
 	compiled := native.Compile(p)
-	return &ownKernel{sync.Pool{New: func() any { return compiled.NewRunner() }}}, nil
+	return &ownKernel{runners: sync.Pool{New: func() any { return compiled.NewRunner() }}}, nil
 }
 
 func (k *ownKernels) get(code []byte, call *operand.Call) (compiled *ownKernel, valid bool) {
@@ -44,7 +49,7 @@ const (
 	threadFuel = 1 << 20
 	// maxCopiedCells bounds the cells that the threads have beside the command's own.
 	maxCopiedCells = 1 << 25
-	// A thread has a copy of the cells only if its items may cost this much for each cell.
+	// A thread has a copy of the cells only if its items are likely to cost this much for each cell.
 	fuelPerCopiedCell = 64
 )
 
@@ -95,7 +100,9 @@ func (b *Backend) runOwn(o *call, cmds []kernel.Command) int {
 	}
 	c.divide(uint64(o.threads))
 	o.forBlocks(len(c.shares), func(o *call, i int) { o.ownCall.work(i, o.stop) })
-	report.Finish(c.merge())
+	items := c.merge()
+	c.kernel.meanFuel.Store(items.Fuel / uint64(c.Items))
+	report.Finish(items)
 	return n
 }
 
@@ -103,7 +110,9 @@ func (b *Backend) runOwn(o *call, cmds []kernel.Command) int {
 func (c *ownCall) divide(threads uint64) {
 	items, cells := uint64(c.Items), max(uint64(len(c.whole.Cells)), 1)
 	each := kernel.ItemFLOP(uint32(c.Uniforms[ir.FuelLimit]), uint32(c.Uniforms[ir.RowSize]/4))
-	threads = max(1, min(threads, items, items*each/max(threadFuel, fuelPerCopiedCell*cells), 1+maxCopiedCells/cells))
+	likely := cmp.Or(c.kernel.meanFuel.Load(), each)
+	threads = min(threads, items, items*each/threadFuel)
+	threads = max(1, min(threads, items*likely/(fuelPerCopiedCell*cells), 1+maxCopiedCells/cells))
 	c.size, c.groups = items+ir.GroupItems, c.groups[:0]
 	if threads > 1 {
 		c.size = max(batchFuel/each, items/(maxBatchesPerThread*threads))

@@ -37,8 +37,8 @@ func (q *Queue) search(p *plan) error {
 	defer q.releaseFrom(len(q.buffers))
 	s, m := search{plan: p, queue: q}, p.request
 	items, known := uint64(m.Items), uint64(cmp.Or(p.kernel.estimate, min(m.Estimate, kernel.MaxItemFuel)))
-	// A launch that runs out of fuel is paid in vain, so a large Map is divided, unless its backups would cost more.
-	most := min(items, max(items/leastCommands, fullDevice, uint64(m.Sums)))
+	// A launch that runs out of fuel is paid in vain, so a large Map is divided, unless copying its cells costs more.
+	most := min(items, max(items/leastCommands, fullDevice, m.CellCount()))
 	if err := s.allocateBackups(most); err != nil {
 		return err
 	}
