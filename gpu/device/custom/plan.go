@@ -6,6 +6,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// emptyInputAddress lies a page before the first input, so an access to it faults whichever windows it may reach.
+const emptyInputAddress = InputsAddress - kernel.InputPage
+
 // A plan holds what the launches of one Map have in common.
 type plan struct {
 	kernel  *loadedKernel
@@ -48,8 +51,8 @@ func (q *Queue) plan(k *Kernel, m *kernel.Map) (p plan, err error) {
 			c.AddArgument(kernel.AlwaysZero + kernel.ArgumentKind(a.Value))
 		case a.Type != Input:
 			p.addNumber(a.Value)
-		case a.Size == 0: // No access to this address is valid.
-			p.addNumber(InputsAddress)
+		case a.Size == 0:
+			p.addNumber(emptyInputAddress)
 		default:
 			if a, err = q.separate(a, m); err != nil {
 				return p, err

@@ -110,6 +110,19 @@ func TestAnInputIsAWindowOfItsOwn(t *testing.T) {
 	}
 }
 
+func TestEmptyInputIsNotItsNeighbour(t *testing.T) {
+	const choose = 0x1b // Item 0 reads the second input, and the others read the first.
+	f := function(2).Op(LocalGet, 1).Op(LocalGet, 2).Op(LocalGet, 3).Op(LocalGet, 0).Op(choose)
+	f.Load(ir.I32, 0).Store(ir.I32, 0)
+	s := newSession(t)
+	m := rowsOf(t, s, 0, 0)
+	m.Arguments = []kernel.Argument{{Type: custom.Input}, input[uint32](t, s, 7)}
+	fault, _ := errors.AsType[*custom.Fault](custom.Run(s, encode(f), m))
+	if got := download[uint32](t, s, m.Rows.Buffer, 2); fault == nil || fault.Item != 1 || got[0] != 7 {
+		t.Errorf("got %v and %v", got, fault)
+	}
+}
+
 func TestInputEndsAtItsLastByte(t *testing.T) {
 	const load8 = 0x2d
 	f := function(1).Op(LocalGet, 1).Op(LocalGet, 2).Op(LocalGet, 0).Op(I32Add).Op(load8, 0, 0).Store(ir.I32, 0)
@@ -188,5 +201,27 @@ func TestForgedReportIsRefused(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "impossible") {
 			t.Errorf("with bytes of %d: %v", with, err)
 		}
+	}
+}
+
+// The search must not free its backups before the commands that undo the last attempt have run.
+func TestEndlessItemWithASumIsAFault(t *testing.T) {
+	s := newSession(t)
+	m := countdownOver(t, s, []uint32{1, 0})
+	m.KeepsRows = true
+	err := custom.Run(s, encode(countdown()), m)
+	if fault, _ := errors.AsType[*custom.Fault](err); fault == nil || fault.Item != 1 {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Items that fault count as their limit, so these cost all that one list may.
+func TestLargestLaunchIsCharged(t *testing.T) {
+	const items = 1 << 10
+	s := newSession(t)
+	m := &kernel.Map{Items: items, Fuel: uint32(kernel.MaxFLOP/items - kernel.ItemFLOP(0, 0))}
+	err := custom.Run(s, encode(function(0).I32(0).Load(ir.I32, 0).Op(LocalSet, 2)), m)
+	if _, isFault := errors.AsType[*custom.Fault](err); !isFault || s.Spent().FLOP < kernel.MaxFLOP {
+		t.Errorf("the items have cost %d FLOP: %v", s.Spent().FLOP, err)
 	}
 }

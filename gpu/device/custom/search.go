@@ -64,7 +64,7 @@ func (q *Queue) search(p *plan) error {
 		}
 		if report.FirstFault != 0 {
 			q.note(report)
-			return nil
+			return q.flush() // The commands that undo the last attempt need the backups, which are freed next.
 		}
 		done, size = done+count, min(size*growth, most)
 	}
