@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/gpu/device/custom"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/sandboxtest"
 )
@@ -27,6 +28,9 @@ type Program struct {
 	// Pools makes the module a rank of an elastic pool, which all-reduces its buffer after each step. It ends after Steps
 	// sums, or with another rank. It prints four zero bytes unless the first two elements of some sum have differed.
 	Pools bool
+	// Kernel is an own kernel named k. If it is set, the module runs Map after each List, with one call of launch.
+	Kernel []byte
+	Map    kernel.Map
 }
 
 // adderLength is the number of values in each of an Adder's two vectors.
@@ -58,6 +62,9 @@ func (a Program) Wasm() []byte {
 	binary.LittleEndian.PutUint32(memory[iovecAddr:], textAddr)
 	binary.LittleEndian.PutUint32(memory[iovecAddr+4:], uint32(4*len(a.Data)))
 	memory = slices.Concat(memory, bytesOf(a.Data), bytesOf(a.List))
+	if a.Kernel != nil {
+		memory = a.appendMap(memory)
+	}
 	const i32, i64 = 0x7f, 0x7e
 	function := func(result byte, params ...byte) []byte {
 		return slices.Concat([]byte{0x60}, sized(params), []byte{1, result})
@@ -87,13 +94,33 @@ func (a Program) Wasm() []byte {
 		imports = append(imports, requestImports...)
 		memory, code = a.rank(memory)
 	}
-	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
+	if a.Kernel != nil {
+		imports[submitImport] = imported(device, "launch", byte(len(types)))
+		types = append(types, function(i32, i32, i32, i32))
+	}
+	module := slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
 		section(1, types...), section(2, imports...),
 		section(3, []byte{0}),
 		section(5, []byte{0, byte(len(memory)>>16 + 1)}),
 		section(7, append(sized([]byte(name)), 0, byte(len(imports))), append(sized([]byte("memory")), 2, 0)),
 		section(10, sized(append([]byte{0}, code...))),
 		section(11, slices.Concat([]byte{0, 0x41, 0, 0x0b}, sized(memory))))
+	if a.Kernel != nil {
+		return custom.Embed(module, a.Kernel)
+	}
+	return module
+}
+
+// submitImport is the index of the import submit, or of launch in its place.
+const submitImport = 5
+
+// submit returns the instructions that run the list.
+func (a Program) submit() []byte {
+	list := number(textAddr + 4*len(a.Data))
+	if a.Kernel != nil {
+		return invoke(submitImport, list, number(len(a.List)+1), number(1))
+	}
+	return invoke(submitImport, list, number(len(a.List)))
 }
 
 func longNumber(n int) []byte { return append([]byte{i64}, signed(int64(n))...) }
@@ -103,39 +130,39 @@ func invoke(f byte, args ...[]byte) []byte { return append(slices.Concat(args...
 
 // serve returns the body of a service's function _start.
 func (a Program) serve() []byte {
-	const receive, answer, alloc, write, read, submit = 0, 1, 2, 3, 4, 5
+	const receive, answer, alloc, write, read = 0, 1, 2, 3, 4
 	size := 4 * len(a.Data)
 	return slices.Concat(
 		invoke(alloc, longNumber(size+a.Padding)), invoke(write, number(1), longNumber(0), number(textAddr), number(size)),
 		[]byte{loop, none},
 		invoke(receive, number(0), number(textAddr)),
-		invoke(submit, number(textAddr+size), number(len(a.List))),
+		a.submit(),
 		invoke(read, number(1), longNumber(0), number(textAddr), number(size)),
 		number(textAddr), number(size), []byte{call, answer, i32, 1, brIf, 0, end, end})
 }
 
 // serveOnce returns the body of a durable service's function serve.
 func (a Program) serveOnce() []byte {
-	const receive, answer, alloc, write, read, submit, i64Eqz = 0, 1, 2, 3, 4, 5, 0x50
+	const receive, answer, alloc, write, read, i64Eqz = 0, 1, 2, 3, 4, 0x50
 	size := 4 * len(a.Data)
 	return slices.Concat(
 		number(counterAddr), []byte{load, 3, 0, i64Eqz, opIf, none}, invoke(alloc, longNumber(size+a.Padding)),
 		invoke(write, number(1), longNumber(0), number(textAddr), number(size)),
 		number(counterAddr), []byte{i64, 1, store, 3, 0, end},
 		invoke(receive, number(0), number(0)),
-		invoke(submit, number(textAddr+size), number(len(a.List))),
+		a.submit(),
 		invoke(read, number(1), longNumber(0), number(textAddr), number(size)),
 		number(textAddr), number(size), []byte{call, answer, end})
 }
 
 // step returns the body of the step function.
 func (a Program) step() []byte {
-	const poll, print, alloc, write, read, submit, i64Eqz = 0, 1, 2, 3, 4, 5, 0x50
+	const poll, print, alloc, write, read, i64Eqz = 0, 1, 2, 3, 4, 0x50
 	done, size := append(number(counterAddr), load, 3, 0), 4*len(a.Data)
 	return slices.Concat(
 		done, []byte{i64Eqz, opIf, none}, invoke(alloc, longNumber(size+a.Padding)),
 		invoke(write, number(1), longNumber(0), number(textAddr), number(size)), []byte{end},
-		invoke(submit, number(textAddr+size), number(len(a.List))),
+		a.submit(),
 		invoke(poll, number(subscriptionAddr), number(eventAddr), number(1), number(resultAddr)),
 		number(counterAddr), done, []byte{i64, 1, i64Add, store, 3, 0},
 		done, longNumber(a.Steps), []byte{i64Ne, opIf, none, i32, 1, opReturn, end},

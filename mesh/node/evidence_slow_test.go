@@ -103,7 +103,8 @@ func TestSlowGatewayChecksIntervals(t *testing.T) {
 	}
 }
 
-// The gateway computes 31 of the service's 50 requests in its minute, and then meters them all.
+// The gateway computes 31 of the service's 50 requests in its minute, and then meters them all. Each request also
+// runs an own kernel, whose reports the meter takes from the trace.
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
 func TestWholeBillOfAServiceIsChecked(t *testing.T) {
@@ -119,7 +120,7 @@ func TestWholeBillOfAServiceIsChecked(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := newEvidenceMesh(t, meshtest.Call.Honest)
 				m.seller.Tamper(meshtest.Forger{Result: tc.lie}.Around(worker.InProcess))
-				p, _ := meshtest.Adder(0, 1)
+				p, _ := meshtest.Countdown(0)
 				p.Serves = true
 				job := submit(t, m.c, client.Request{Module: p.Wasm(), Service: true, MaxPrice: meshtest.Price})
 				until(t, m.c, job, wire.Leased)

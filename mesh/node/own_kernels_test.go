@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -111,6 +112,48 @@ func TestWrongResultOfAnOwnKernelIsFoundAndUpheld(t *testing.T) {
 		}
 		if v := awaitRuling(t, c, checks[0].Lease, 3*time.Minute).Value.Ruling.Verdict; v != record.Upheld {
 			t.Errorf("the finding was %v", v)
+		}
+	})
+}
+
+// A cheat appeals, so the keeper runs the opening of the launch, which also holds the commands with its arguments.
+func TestLaunchesAreCheckedAndDisputed(t *testing.T) {
+	changeRow := meshtest.Cheat(func(c meshtest.Call) error {
+		return errors.Join(c.Honest(), c.Edit(false, func(rows []byte) { rows[5]++ }))
+	})
+	for name, cheat := range map[string]meshtest.Cheat{"a changed row": changeRow, "inflated fuel": meshtest.InflateFuel} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const wrongCall = 18 // This launch ends the first search for a limit.
+				isWrong := func(c meshtest.Call) bool { return meshtest.IsCountdown(c) && c.Index == wrongCall }
+				c := checkedMesh(t, 1, 1, cpuSeller(1, cheat.When(isWrong)), cpuSeller(2, nil)).FundedClient()
+				p, want := meshtest.Countdown(3)
+				r := client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, Retries: 3, Verify: true}
+				_, printed, checks := outcomeOf(t, c, submit(t, c, r))
+				if len(checks) != 2 || checks[0].Result != record.CheckFailed || checks[1].Result != record.CheckPassed ||
+					printed != want {
+					t.Fatalf("printed %.16x after the checks %+v", printed, checks)
+				}
+				if bad := checks[0]; bad.Call == nil || bad.Fault != wrongCall {
+					t.Errorf("call %d is wrong, and the finding is %+v", wrongCall, bad)
+				}
+				if v := awaitRuling(t, c, checks[0].Lease, 3*time.Minute).Value.Ruling.Verdict; v != record.Upheld {
+					t.Errorf("the finding was %v", v)
+				}
+			})
+		})
+	}
+}
+
+func TestLaunchesOnAnInexactGPUPassTheirCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gpu := inexactSeller(meshtest.Call.Honest)
+		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
+		c := checkedMesh(t, 1, 1, gpu).FundedClient()
+		p, _ := meshtest.Countdown(3)
+		r := client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, Args: []string{"-math", "fast"}}
+		if v := firstVerdict(t, c, submit(t, c, r), 10*time.Minute); !v.Result.Accepts() {
+			t.Errorf("got %+v", v)
 		}
 	})
 }
