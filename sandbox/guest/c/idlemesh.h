@@ -207,6 +207,8 @@ static inline uint32_t mesh_bits(float v) {
 #include "idlemesh_builders.h"
 #include "idlemesh_submit.h"
 #include "idlemesh_map.h"
+#include "idlemesh_loop.h"
+#include "idlemesh_sums.h"
 #include "idlemesh_math.h"
 #include "idlemesh_npy.h"
 

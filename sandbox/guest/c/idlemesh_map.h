@@ -45,6 +45,7 @@ typedef struct {
   mesh_cells cells;
   uint32_t fuel;  // the limit for each item; with 0, the host finds one
   uint32_t found; // the limit that the host has found, and tries first when these items are used again
+  int in_place;   // each row starts with its contents, and not with zeros
 } mesh_items;
 
 // A mesh_argument is a number or an input. mesh_map converts numbers itself.
@@ -92,15 +93,15 @@ mesh_argument mesh__other(number_or_mesh_input); // Copy the data to a buffer, a
 // A list of arguments is padded with mesh__end, whose type is 0.
 #define mesh__end ((mesh_argument){0, 0, 0, 0})
 #define MESH__ENDS mesh__end, mesh__end, mesh__end, mesh__end
-#define MESH__MAP(name, items, ...) \
-  mesh__map(name, items, MESH__EXPAND(MESH__LIST, __VA_ARGS__, MESH__ENDS, MESH__ENDS, MESH__ENDS, MESH__ENDS, 0))
+#define MESH__MAP(name, items, ...) mesh__map(name, items, MESH__ARGUMENTS(__VA_ARGS__))
+#define MESH__ARGUMENTS(...) MESH__EXPAND(MESH__LIST, __VA_ARGS__, MESH__ENDS, MESH__ENDS, MESH__ENDS, MESH__ENDS, 0)
 #define MESH__EXPAND(macro, ...) macro(__VA_ARGS__)
 #define MESH__FOUR(a, b, c, d) MESH__ARGUMENT(a), MESH__ARGUMENT(b), MESH__ARGUMENT(c), MESH__ARGUMENT(d)
 #define MESH__LIST(a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, last, ...)                                    \
   ((const mesh_argument[]){MESH__FOUR(a, b, c, d), MESH__FOUR(e, f, g, h), MESH__FOUR(i, j, k, l),               \
                            MESH__FOUR(m, n, o, p), MESH__ARGUMENT(last), mesh__end})
 
-// A mesh__request is what the host function map takes; see docs/reference/kernel-format.md.
+// A mesh__request is what the host function launch takes; see docs/reference/kernel-format.md.
 typedef struct {
   const char *name;
   uint32_t name_size, first, count;
@@ -114,11 +115,24 @@ typedef struct {
 
 _Static_assert(sizeof(mesh__request) == 72 && sizeof(mesh_argument) == 24, "map's structures have the wrong sizes");
 
-static inline int mesh__map(const char *name, mesh_items *items, const mesh_argument *arguments) {
+static inline mesh__request mesh__request_for(const char *name, const mesh_items *items,
+                                              const mesh_argument *arguments) {
   mesh__request r = {name, strlen(name), items->first, items->count, items->rows, items->row_size,
                      items->rows_offset, items->cells, arguments, 0, items->fuel, items->found};
   while (arguments[r.argument_count].type) r.argument_count++;
-  int status = (int)mesh_gpu_v1_map(&r);
+  return r;
+}
+
+// mesh__map_command returns the command that stands for a request in a list of the host function launch.
+static inline mesh_command mesh__map_command(mesh__request *r, const mesh_items *items) {
+  enum { LAUNCH = 162, KEEP_ROWS = 1 };
+  return (mesh_command){.op = LAUNCH, .flags = items->in_place ? KEEP_ROWS : 0, .params = {(uintptr_t)r}};
+}
+
+static inline int mesh__map(const char *name, mesh_items *items, const mesh_argument *arguments) {
+  mesh__request r = mesh__request_for(name, items, arguments);
+  mesh_command command = mesh__map_command(&r, items);
+  int status = mesh_gpu_v1_launch(&command, 1, 1) != 0;
   items->found = r.found;
   return status;
 }

@@ -86,6 +86,14 @@ func TestKernelsRunAndNameTheirFaults(t *testing.T) {
 			if got := run("math"); got != "64 rows are right; cells 70 75 10 -10\n" {
 				t.Errorf("the kernels give %q", got)
 			}
+			for name, want := range map[string]string{
+				"loop": "3135 4246\n", "long-loop": "needs 8 bytes at 24", "narrow-loop": "append_digit: item 1",
+				"empty-loop": "an advancing input has 0 bytes",
+			} {
+				if got := run(name); !strings.Contains(got, want) {
+					t.Errorf("%s: got %q, want %q", name, got, want)
+				}
+			}
 			for name, comment := range map[string]string{
 				"gather": "INDEX", "endless": "ENDLESS", "asserts": "PANIC", "stale": "VARIABLE",
 			} {

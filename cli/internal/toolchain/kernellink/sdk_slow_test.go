@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/array"
 	"idlemesh/gpu/array/math32"
 	"idlemesh/gpu/array/rng"
 	"idlemesh/gpu/kernel"
@@ -79,6 +80,8 @@ func TestSDKsReadNumPyFilesAndHaveTheBitsOfGo(t *testing.T) {
 		"x": npyFile("<f4", "False", "350, 200", elements), "empty": npyFile("<f4", "False", "0, 3", nil),
 		"scalar": npyFile("<f4", "False", "", elements[:4]),
 	}
+	terms, sums := termsAndSums(t, random)
+	files["terms"] = npyFile("<f4", "False", fmt.Sprint(len(terms)/4, ","), terms)
 	refusals := map[string][]byte{
 		"is not a .npy file":         []byte("1,2,3\n4,5,6\n7,8,9\n"),
 		"dtype '<f8'.*astype":        npyFile("<f8", "False", "1,", elements[:8]),
@@ -113,6 +116,9 @@ func TestSDKsReadNumPyFilesAndHaveTheBitsOfGo(t *testing.T) {
 					t.Errorf("no message about %s says %q", name, message)
 				}
 			}
+			if !bytes.HasSuffix(h["out/sums"].Bytes(), sums) {
+				t.Error("the sums of floats differ from those of Go")
+			}
 			for _, how := range []string{"loaded-", "opened-"} {
 				compareWithGo(t, h["out/"+how+"x"], numbers)
 				compareWithGo(t, h["out/"+how+"scalar"], numbers[:1])
@@ -120,6 +126,35 @@ func TestSDKsReadNumPyFilesAndHaveTheBitsOfGo(t *testing.T) {
 			}
 		})
 	}
+}
+
+// termsAndSums returns the bytes of floats that are dealt out to the programs' cells in turn, and those of their sums.
+// The terms of a cell have neighbouring exponents, so they cancel, carry, overflow and give ties.
+func termsAndSums(t *testing.T, random *rand.Rand) (terms, sums []byte) {
+	const cells, termsInCell, exponentShift = 10_000, 4, 23
+	special := []float64{math.Inf(1), math.Inf(-1), math.NaN(), math.Copysign(0, -1)}
+	exact := array.NewFloatSums[float32](cells)
+	values := make([]float32, cells*termsInCell)
+	for i := range values {
+		cell := i % cells
+		exponent := min(max(cell%300-random.IntN(30), 0), 254)
+		signAndFraction := random.Uint32() &^ (0xff << exponentShift) &^ (1<<random.IntN(24) - 1)
+		values[i] = math.Float32frombits(signAndFraction | uint32(exponent)<<exponentShift)
+		switch n := random.IntN(40); {
+		case n == 0:
+			values[i] = float32(special[random.IntN(len(special))])
+		case n < 10 && i >= cells:
+			values[i] = -values[i-cells]
+		}
+		exact.Add(cell, values[i])
+	}
+	rounded, err := exact.Array().Float32s()
+	if err != nil {
+		t.Fatal(err)
+	}
+	terms, _ = binary.Append(nil, binary.LittleEndian, values)
+	sums, _ = binary.Append(nil, binary.LittleEndian, rounded)
+	return terms, sums
 }
 
 func compareWithGo(t *testing.T, output *file, numbers []float32) {

@@ -4,7 +4,9 @@ use std::marker::PhantomData;
 use std::mem::size_of;
 
 use crate::abi::mesh_kernel_v1 as cell;
-use crate::{gpu, status, Array, Plain, Refused};
+pub use crate::float_sums::{FLOAT_SUM, add_float, float_sum};
+pub use crate::recorded::Loop;
+use crate::{Array, Command, Plain, Refused, gpu, status};
 
 /// Defines a kernel, which is also an ordinary function.
 ///
@@ -20,6 +22,7 @@ use crate::{gpu, status, Array, Plain, Refused};
 ///
 /// The first two parameters are the item's number and its row. The others are numbers or slices. `NAME::map` runs the
 /// kernel on the device and waits for it. It takes the rows or [`Items`], and an [`Array`] for each slice.
+/// `NAME::record` adds the same to a [`Loop`].
 #[macro_export]
 macro_rules! kernel {
     ($(#[$meta:meta])* $vis:vis fn $name:ident($item:tt: u32, $row:tt: &mut $Row:ty $(, $($rest:tt)*)?) $body:block) => {
@@ -61,6 +64,11 @@ macro_rules! __export_kernel {
             /// Runs the kernel for each item, and waits for it.
             pub fn map<'a>(items: impl Into<$crate::kernel::Items<'a, $Row>>, $($typed)*) -> ::core::result::Result<(), $crate::Refused> {
                 items.into().run(stringify!($name), &[$($host)*])
+            }
+
+            /// Adds the kernel to the step of a loop.
+            pub fn record<'a>(step: &mut $crate::kernel::Loop, items: impl Into<$crate::kernel::Items<'a, $Row>>, $($typed)*) {
+                items.into().record(step, stringify!($name), &[$($host)*])
             }
         }
 
@@ -116,6 +124,11 @@ impl Cells {
         })
     }
 
+    /// Returns the sums, then the minima, then the maxima, as an input for a later kernel.
+    pub fn values(&self) -> &Array<i64> {
+        &self.values
+    }
+
     /// Reads the cells from the device.
     pub fn read(&self) -> Result<Totals, Refused> {
         let mut sums = self.values.read()?;
@@ -128,14 +141,15 @@ impl Cells {
 /// Says which items a kernel runs for, and where their results go.
 pub struct Items<'a, Row> {
     request: Request,
+    in_place: bool,
     found: Option<&'a mut u32>,
     rows: PhantomData<&'a mut Row>,
 }
 
-/// The structure that the host function `map` takes; see docs/reference/kernel-format.md.
+/// The structure that the host function `launch` takes; see docs/reference/kernel-format.md.
 #[derive(Default)]
 #[repr(C)]
-struct Request {
+pub(crate) struct Request {
     name: [usize; 2],
     first: u32,
     count: u32,
@@ -150,11 +164,27 @@ struct Request {
     found: u32,
 }
 
+impl Request {
+    pub(crate) fn point_to(&mut self, name: &str, arguments: &[Argument]) {
+        self.name = [name.as_ptr() as usize, name.len()];
+        self.arguments = [arguments.as_ptr() as usize, arguments.len()];
+    }
+
+    /// Returns the command that stands for the request in a list. The request must not move until that has run.
+    pub(crate) fn command(&mut self, in_place: bool) -> Command {
+        const LAUNCH: u16 = 162;
+        let mut command = Command { op: LAUNCH, flags: in_place.into(), ..Command::default() };
+        command.params[0] = std::ptr::from_mut(self) as u32;
+        command
+    }
+}
+
 impl Items<'_, ()> {
     /// Returns items without rows, for a kernel whose row is a `&mut ()`.
     pub fn count(count: u32) -> Self {
         Items {
             request: Request { count, ..Request::default() },
+            in_place: false,
             found: None,
             rows: PhantomData,
         }
@@ -180,6 +210,7 @@ impl<'a, Row: Plain> Items<'a, Row> {
         };
         Items {
             request,
+            in_place: false,
             found: None,
             rows: PhantomData,
         }
@@ -188,6 +219,12 @@ impl<'a, Row: Plain> Items<'a, Row> {
     /// Numbers the items from `first` instead of 0. That item still writes the first row.
     pub fn first(mut self, first: u32) -> Self {
         self.request.first = first;
+        self
+    }
+
+    /// Lets each row start with its contents instead of zeros.
+    pub fn in_place(mut self) -> Self {
+        self.in_place = true;
         self
     }
 
@@ -213,18 +250,24 @@ impl<'a, Row: Plain> Items<'a, Row> {
 
     #[doc(hidden)]
     pub fn run(mut self, name: &str, arguments: &[Argument]) -> Result<(), Refused> {
-        self.request.name = [name.as_ptr() as usize, name.len()];
-        self.request.arguments = [arguments.as_ptr() as usize, arguments.len()];
-        let result = status(unsafe { gpu::map(std::ptr::addr_of_mut!(self.request).cast::<u8>()) });
+        self.request.point_to(name, arguments);
+        let command = self.request.command(self.in_place);
+        let result = status(unsafe { gpu::launch(std::ptr::from_ref(&command).cast(), 1, 1) });
         if let Some(found) = self.found {
             *found = self.request.found;
         }
         result
     }
+
+    #[doc(hidden)]
+    pub fn record(self, step: &mut Loop, name: &'static str, arguments: &[Argument]) {
+        step.map(self.request, self.in_place, name, arguments);
+    }
 }
 
-/// A number or an input, as the host function `map` takes it.
+/// A number or an input, as the host function `launch` takes it.
 #[doc(hidden)]
+#[derive(Clone, Copy)]
 #[repr(C)]
 pub struct Argument {
     kind: u32,

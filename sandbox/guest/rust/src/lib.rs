@@ -9,12 +9,14 @@ mod command;
 mod encode;
 mod explain;
 mod expr;
+mod float_sums;
 pub mod kernel;
 pub mod math32;
 #[rustfmt::skip]
 mod notes;
 mod npy;
 pub mod op;
+mod recorded;
 mod rng;
 mod split;
 

@@ -49,6 +49,24 @@ MESH_KERNEL(stale, uint32_t item, double *row) {
   if (item >= 5) *row = variables[item - 5]; // VARIABLE
 }
 
+MESH_KERNEL(append_digit, uint32_t item, int32_t *number, const int32_t *digits) {
+  *number = *number * 10 + digits[item];
+}
+
+static int repeat(uint32_t times, uint64_t size) {
+  int32_t digits[] = {1, 2, 3, 4, 5, 6}, numbers[2];
+  mesh_buffer table = mesh_alloc(sizeof digits), copy = mesh_alloc(sizeof numbers);
+  mesh_items items = {.count = 2, .rows = mesh_alloc(sizeof numbers), .row_size = sizeof numbers[0], .in_place = 1};
+  mesh_must(!mesh_write(table, 0, digits, sizeof digits), "write");
+  mesh_must(!mesh_map(append_digit, &items, mesh_input_at(table, sizeof numbers, sizeof numbers)), "map");
+  mesh_loop loop = {0};
+  mesh_record(&loop, append_digit, &items, mesh_advancing(&loop, mesh_input(table, size)));
+  mesh_record_command(&loop, mesh_copy(mesh_at(copy), mesh_at(items.rows), 1, 2, 0, 0));
+  mesh_must(!mesh_repeat(&loop, times) && !mesh_read(copy, 0, numbers, sizeof numbers), "repeat");
+  printf("%d %d\n", numbers[0], numbers[1]);
+  return 0;
+}
+
 int main(int argc, char **argv) {
   float x[COUNT];
   double got[COUNT];
@@ -58,6 +76,10 @@ int main(int argc, char **argv) {
   mesh_argument input = mesh_input(buffer, sizeof x);
   mesh_items items = {.count = COUNT, .rows = mesh_alloc(sizeof got), .row_size = sizeof(double)};
   const char *name = argv[1];
+  if (!strcmp(name, "loop")) return repeat(3, 8);
+  if (!strcmp(name, "long-loop")) return repeat(4, 8);
+  if (!strcmp(name, "narrow-loop")) return repeat(3, 4);
+  if (!strcmp(name, "empty-loop")) return repeat(3, 0);
   if (!strcmp(name, "gather")) mesh_must(!mesh_map(gather, &items, input), name);
   if (!strcmp(name, "asserts")) mesh_must(!mesh_map(asserts, &items), name);
   if (!strcmp(name, "stale")) mesh_must(!mesh_map(stale, &items), name);

@@ -1,7 +1,7 @@
 //! The first argument selects a kernel. The comments in capitals mark the lines that the test expects.
 
-use idlemesh::kernel::{self, Cells, Items};
-use idlemesh::{Array, Plain, Refused};
+use idlemesh::kernel::{self, Cells, Items, Loop};
+use idlemesh::{Array, Command, Plain, Refused};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const COUNT: usize = 64;
@@ -69,11 +69,36 @@ idlemesh::kernel! {
     }
 }
 
+idlemesh::kernel! {
+    fn append_digit(item: u32, number: &mut i32, digits: &[i32]) {
+        *number = *number * 10 + digits[item as usize];
+    }
+}
+
+fn repeat(times: u32, len: usize) -> Result<(), Refused> {
+    let table = Array::of(&[1, 2, 3, 4, 5, 6])?;
+    let mut numbers = Array::zeros(2)?;
+    let copy = Array::<i32>::zeros(2)?;
+    append_digit::map(Items::new(&mut numbers).in_place(), &Array::of(&[3, 4])?)?;
+    let mut step = Loop::new();
+    let digits = step.advancing(&table, len)?;
+    append_digit::record(&mut step, Items::new(&mut numbers).in_place(), &digits);
+    step.command(Command::copy(copy.buffer().at(), numbers.buffer().at(), 1, 2, 0, 0));
+    step.repeat(times)?;
+    let numbers = copy.read()?;
+    println!("{} {}", numbers[0], numbers[1]);
+    Ok(())
+}
+
 fn main() -> Result<(), Refused> {
     VARIABLES[std::env::args().len() % 2].store(9, Ordering::Relaxed);
     let (x, bytes) = ((0..COUNT).map(|i| i as f32 + 0.25).collect::<Vec<_>>(), [1u8, 2, 3]);
     let (input, mut rows) = (Array::of(&x)?, Array::<Row>::zeros(COUNT)?);
     match std::env::args().nth(1).unwrap().as_str() {
+        "loop" => return repeat(3, 2),
+        "long-loop" => return repeat(4, 2),
+        "narrow-loop" => return repeat(3, 1),
+        "empty-loop" => return repeat(3, 0),
         "gather" => gather::map(&mut rows, &input, &input)?,
         "asserts" => asserts::map(&mut rows)?,
         "stale" => stale::map(&mut rows)?,

@@ -11,6 +11,20 @@ MESH_KERNEL(functions, uint32_t item, float *row, const float *numbers) {
   row[4] = mesh_rng_uniform(&rng), row[5] = mesh_rng_exponential(&rng), row[6] = mesh_rng_normal(&rng);
 }
 
+enum { CELLS = 10000 };
+
+MESH_KERNEL(deposit, uint32_t item, void *row, const float *terms) { mesh_cell_add_float(item % CELLS, terms[item]); }
+MESH_KERNEL(rounded, uint32_t cell, float *row, const int64_t *sums) { *row = mesh_float_sum(sums, cell); }
+
+static int save_sums(void) {
+  mesh_array terms = mesh_open_npy("/in/terms", float);
+  mesh_items deposits = {.count = terms.count, .cells = mesh_alloc_cells(CELLS * MESH_FLOAT_SUM, 0, 0)};
+  mesh_items cells = {.count = CELLS, .rows = mesh_alloc(CELLS * sizeof(float)), .row_size = sizeof(float)};
+  return mesh_map(deposit, &deposits, mesh_input(terms.buffer, terms.size)) ||
+         mesh_map(rounded, &cells, mesh_input(deposits.cells.buffer, CELLS * MESH_FLOAT_SUM * sizeof(int64_t))) ||
+         mesh_save_npy("/out/sums", float, cells.rows, CELLS);
+}
+
 static int run(const char *name, int is_copied) {
   char path[300];
   snprintf(path, sizeof path, "/in/%s", name);
@@ -24,6 +38,7 @@ static int run(const char *name, int is_copied) {
 
 int main(void) {
   char why[512];
+  mesh_must(!save_sums(), "sums");
   DIR *inputs = opendir("/in");
   for (struct dirent *entry; (entry = readdir(inputs));) {
     if (entry->d_type == DT_REG && (run(entry->d_name, 1) || run(entry->d_name, 0))) puts(mesh_error(why, sizeof why));
