@@ -1,7 +1,11 @@
 package sandbox_test
 
 import (
+	"bytes"
+	"compress/gzip"
+	_ "embed"
 	"encoding/binary"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -58,6 +62,32 @@ func profileAndReplayMap(t *testing.T, version kernel.Version) {
 	again, err := replay(t, p, wasm, []byte(h.out(sandbox.Transcript)))
 	if err != nil || again.out("stdout") != printed {
 		t.Errorf("the replay printed %q: %v", again.out("stdout"), err)
+	}
+}
+
+// Release 9f9fb921 has built the sample from kernellink's test program in C, which compares each row with a direct call
+// of its kernel. The sample lacks only the module's debugging sections, and must never be rebuilt.
+//
+//go:embed testdata/9f9fb921-kernels.wasm.gz
+var releasedKernels []byte
+
+func TestReleasedKernelsRunInAStoredAndInANewJob(t *testing.T) {
+	archive, err := gzip.NewReader(bytes.NewReader(releasedKernels))
+	if err != nil {
+		t.Fatal(err)
+	}
+	wasm, err := io.ReadAll(archive)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := openPool(t, sandbox.Config{})
+	for _, version := range []kernel.Version{kernel.CustomVersion, kernel.RequestedVersion(wasm)} {
+		h, s := newHost(wasm), spec(wasm)
+		s.Kernels, s.Args = version, []string{"math"}
+		res, err := p.Execute(t.Context(), "tenant", s, h)
+		if printed := h.out("stdout"); err != nil || printed != "64 rows are right; cells 70 75 10 -10\n" {
+			t.Errorf("version %d printed %q: %+v, %v", version, printed, res, err)
+		}
 	}
 }
 
