@@ -33,6 +33,7 @@ func launch(_ context.Context, r *run, mem api.Memory, s []uint64) (uint64, erro
 	if len(cmds) == 0 {
 		return kernel.LaunchFailed, fmt.Errorf("%w: a list has at least one command", kernel.ErrCommand)
 	}
+	r.gpu.own.beginCall()
 	maps, err := r.readMaps(mem, cmds)
 	if err != nil {
 		return kernel.LaunchFailed, err

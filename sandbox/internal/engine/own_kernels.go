@@ -16,7 +16,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxChecked limits the validated own kernels that a run caches.
+// maxChecked limits the validated own kernels that a run keeps between two calls.
 const maxChecked = 64
 
 // ownKernels holds a module's kernels for one run. Validating a kernel costs no fuel, so the cache of validated kernels
@@ -50,11 +50,16 @@ func (o *ownKernels) open(name string) (*custom.Kernel, error) {
 		return nil, err
 	}
 	k.Tag = 1 + uint32(slices.Index(slices.Sorted(maps.Keys(o.byName)), name))
+	o.checked[name] = k
+	return k, nil
+}
+
+// beginCall empties a full cache. Within a call each kernel is validated once, so that the call's commands do not
+// depend on what the cache has held before.
+func (o *ownKernels) beginCall() {
 	if o.checked == nil || len(o.checked) >= maxChecked {
 		o.checked = map[string]*custom.Kernel{}
 	}
-	o.checked[name] = k
-	return k, nil
 }
 
 var errNoOwnKernels = errors.New("the job has not asked for own kernels; submit it with a newer meshctl")
@@ -64,6 +69,7 @@ func mapItems(ctx context.Context, r *run, mem api.Memory, s []uint64) (uint64, 
 	if !r.spec.Kernels.Has(kernel.Custom) {
 		return 1, errNoOwnKernels
 	}
+	r.gpu.own.beginCall()
 	m, err := r.readMap(mem, s[0])
 	if err != nil {
 		return 1, err
