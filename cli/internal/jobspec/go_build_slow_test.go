@@ -13,6 +13,7 @@ import (
 	"idlemesh/cli/internal/modelfit"
 	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/device/custom"
+	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 )
 
@@ -97,7 +98,7 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 			if (err != nil) != (tc.refusal != "") || err != nil && !strings.Contains(err.Error(), tc.refusal) {
 				t.Fatalf("the error is %v, want %q", err, tc.refusal)
 			}
-			kernels, imports := custom.Embedded(d.Module), bytes.Contains(d.Module, []byte(mapImport))
+			kernels, imports := custom.Embedded(d.Module), kernel.RequestedVersion(d.Module).HasLaunch()
 			carries := func(name string) bool {
 				return slices.ContainsFunc(kernels, func(code []byte) bool { return bytes.Contains(code, []byte(name)) })
 			}
