@@ -44,7 +44,7 @@ type loadedKernel struct {
 	mostFuel uint32 // that an item has used
 }
 
-// A launched holds what a Queue must remember of a Launch until it has run.
+// A launched describes a queued Launch, so that its report can be checked, explained and charged.
 type launched struct {
 	index        int // of the Map
 	first, count uint32

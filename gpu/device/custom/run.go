@@ -18,8 +18,6 @@ type Device interface {
 type Usage struct {
 	// MostFuel is the most fuel that an item has used.
 	MostFuel uint32
-	// Limit is the limit of fuel in the last command, by which its items were billed.
-	Limit uint32
 }
 
 // These constants control the search for a limit of fuel. A check must repeat the same commands, so they must not
@@ -144,7 +142,7 @@ func (l *launcher) launch(index, count, limit uint64) (ir.Report, error) {
 	if report.MostFuel > limit || fault != 0 && uint64(item-c.Params[kernel.CustomFirstItem]) >= count {
 		return ir.Report{}, errImpossibleReport
 	}
-	l.usage = Usage{max(l.usage.MostFuel, uint32(report.MostFuel)), uint32(limit)}
+	l.usage.MostFuel = max(l.usage.MostFuel, uint32(report.MostFuel))
 	return report, nil
 }
 
