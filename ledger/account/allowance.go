@@ -59,7 +59,7 @@ func isMember(m record.Mesh, key record.NodeID) bool {
 		return true
 	}
 	_, keeper := m.Keeper(key)
-	return keeper || key == m.Mint.ID()
+	return keeper || m.IsOperator(key)
 }
 
 // fundsOf returns all of an account's credits outside escrow, and whether it has ever been paid for work.

@@ -35,7 +35,7 @@ func requireMint(t entryContext, action string) error {
 
 func invite(t entryContext, x record.Invitation) (f Effects, _ error) {
 	var old Invitation
-	switch err := cmp.Or(requireMint(t, "invite"), t.Fact(Name{FactInvitation, x.Key.ID()}, &old)); {
+	switch err := cmp.Or(requireOperator(t, "invite"), t.Fact(Name{FactInvitation, x.Key.ID()}, &old)); {
 	case err != nil:
 		return f, err
 	case old.Terms.Uses > 0:
@@ -59,7 +59,7 @@ func invitationOf(s State, id record.NodeID) (x Invitation, err error) {
 
 func endInvitation(t entryContext, e record.InvitationEnd) (f Effects, _ error) {
 	x, err := invitationOf(t, e.Invitation)
-	if err = cmp.Or(requireMint(t, "revoke an invitation"), err); err != nil {
+	if err = cmp.Or(requireOperator(t, "revoke an invitation"), err); err != nil {
 		return f, err
 	}
 	if x.Revoked {

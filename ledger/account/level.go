@@ -30,8 +30,8 @@ func upgrade(t entryContext, u record.Upgrade) (Effects, error) {
 		return Effects{}, err
 	}
 	switch _, keeper := t.Mesh().Keeper(t.by); {
-	case !keeper && t.by != t.Mesh().Mint.ID():
-		return Effects{}, rejectf(ErrAuthor, "only the mint or a keeper can upgrade the mesh")
+	case !keeper && !t.Mesh().IsOperator(t.by):
+		return Effects{}, rejectf(ErrAuthor, "only an operator or a keeper can upgrade the mesh")
 	case u.Level <= level:
 		return Effects{}, rejectf(ErrDuplicate, "the mesh is already at feature level %d", level)
 	case u.Level > record.LatestLevel:

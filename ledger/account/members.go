@@ -32,6 +32,9 @@ func changeMembers(t entryContext, e record.Entry) (Effects, error) {
 	if err := m.CheckMembership(e); err != nil {
 		return Effects{}, approvalError(err)
 	}
+	if err := checkNewOperators(t, c); err != nil {
+		return Effects{}, err
+	}
 	var f Effects
 	f.setFact(FactMembers, [32]byte{}, c)
 	after := m.WithMembers(c, 0)

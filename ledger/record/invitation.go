@@ -12,7 +12,7 @@ type AccessParams struct {
 	InvitedOnly bool `cbor:"1,keyasint,omitempty" json:"invited_only"`
 }
 
-// An Invitation lets whoever holds a private key join the mesh and receive credits. Its author is the mint.
+// An Invitation lets whoever holds a private key join the mesh and receive credits. Its author is an operator.
 type Invitation struct {
 	Key     PublicKey `cbor:"1,keyasint"`
 	Credits Amount    `cbor:"2,keyasint,omitempty"` // granted to each account that joins
@@ -21,7 +21,7 @@ type Invitation struct {
 	Note    string    `cbor:"5,keyasint,omitempty"` // at most 128 bytes
 }
 
-// An InvitationEnd revokes an invitation. Its author is the mint.
+// An InvitationEnd revokes an invitation. Its author is an operator.
 type InvitationEnd struct {
 	Invitation NodeID `cbor:"1,keyasint"` // ID of the invitation's key
 }

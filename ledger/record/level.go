@@ -35,6 +35,9 @@ const LevelEvidence = LevelState
 // LevelOwnKernels is the level from which gateways and keepers can recompute a task that brings its own kernels.
 const LevelOwnKernels = LevelTeam
 
+// LevelOperators is the level from which a team can have several operators, who can give orders and end any job.
+const LevelOperators = LevelArrays
+
 // OldestLevel is the lowest feature level at which this release runs a mesh. A keeper raises an older mesh to it, so
 // only the ledger's rules know the lower levels, in order to replay a history.
 const OldestLevel = LevelTeam
@@ -59,7 +62,7 @@ func (m Mesh) CheckLevel() error {
 	return nil
 }
 
-// An Upgrade raises the mesh's feature level. Its author is the mint or a keeper, and it cannot be undone.
+// An Upgrade raises the mesh's feature level. Its author is an operator or a keeper, and it cannot be undone.
 type Upgrade struct {
 	Level Level `cbor:"1,keyasint"`
 }

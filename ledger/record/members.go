@@ -15,6 +15,8 @@ type Membership struct {
 	Quorum   uint8     `cbor:"3,keyasint"` // number of keepers that must sign a tree head; see Mesh.MinQuorum
 	Mint     PublicKey `cbor:"4,keyasint"`
 	Gateways []Gateway `cbor:"5,keyasint"`
+	// Operators lists a team's operators besides the mint. The field requires LevelOperators.
+	Operators []PublicKey `cbor:"6,keyasint,omitempty"`
 }
 
 // A Gateway is a gateway listed in a Membership.
@@ -85,6 +87,7 @@ func (m Mesh) Region(gateway NodeID) string {
 // modify its slices.
 func (m Mesh) NextMembership() Membership {
 	c := Membership{N: m.MemberChanges() + 1, Keepers: slices.Clone(m.Keepers), Quorum: m.Quorum, Mint: m.Mint}
+	c.Operators = m.Operators()[1:]
 	for _, g := range m.Gateways {
 		c.Gateways = append(c.Gateways, Gateway{Key: g.Key, Addr: g.Addr, Region: m.Region(g.Key.ID())})
 	}
@@ -135,17 +138,20 @@ func (m Mesh) Extends(older Mesh) bool {
 // Equal reports whether c and d have the same number and members.
 func (c Membership) Equal(d Membership) bool {
 	return c.N == d.N && c.Quorum == d.Quorum && c.Mint == d.Mint && slices.Equal(c.Keepers, d.Keepers) &&
-		slices.Equal(c.Gateways, d.Gateways)
+		slices.Equal(c.Gateways, d.Gateways) && slices.Equal(c.Operators, d.Operators)
 }
 
 // CheckMembership verifies that e is a valid next membership change of m, and that a quorum of m's keepers approved
-// it.
+// it. A change of only a team's operators may instead be approved by one of them.
 func (m Mesh) CheckMembership(e Entry) error {
 	if e.Kind != TypeMembership || !e.HasBody() {
 		return fmt.Errorf("a %v entry is not a membership change", e.Kind)
 	}
 	if err := e.Membership.Check(m); err != nil {
 		return err
+	}
+	if m.changesOnlyOperators(*e.Membership) && m.isApprovedByOperator(e) {
+		return nil
 	}
 	return m.CheckApprovals(e)
 }
@@ -216,6 +222,9 @@ func (c Membership) Check(m Mesh) error {
 		if _, witness := m.Witness(k.Key.ID()); witness && !sameKeepers {
 			return fmt.Errorf("witness %s cannot be a keeper", k.Key.ID().Short())
 		}
+	}
+	if err := c.checkOperators(m); err != nil {
+		return err
 	}
 	if err := checkMembers("keeper", c.Keepers); err != nil {
 		return err

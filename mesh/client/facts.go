@@ -68,6 +68,15 @@ func (c *Client) ActiveAccount(ctx context.Context, key record.NodeID) (record.N
 	return b.Account, err
 }
 
+// ActiveKey returns the ID of the key that signs for an account now, or zero if that key was revoked.
+func (c *Client) ActiveKey(ctx context.Context, of record.NodeID) (record.NodeID, error) {
+	h, err := c.factOf[account.Holder](ctx, wire.FactsRequest{Kind: account.FactHolder}, of)
+	if err != nil || h == (account.Holder{}) { // An unregistered key is its own account.
+		return of, err
+	}
+	return h.At(record.At(c.now())), nil
+}
+
 // CheckAdmitted fails with Denied if the mesh admits only invited members and the key is not one.
 func (c *Client) CheckAdmitted(ctx context.Context, key record.NodeID) error {
 	p, err := c.Params(ctx)

@@ -94,7 +94,7 @@ func (v Invite) publicKey() record.PublicKey {
 // ID identifies the invitation in the ledger. It does not reveal the secret.
 func (v Invite) ID() record.NodeID { return v.publicKey().ID() }
 
-// Invite records an invitation with the given terms, whose key it sets. The client's key must be the mint.
+// Invite records an invitation with the given terms, whose key it sets. The client's key must be an operator's.
 func (c *Client) Invite(ctx context.Context, v Invite, terms record.Invitation) error {
 	terms.Key = v.publicKey()
 	_, err := c.Append(ctx, record.Entry{Kind: record.TypeInvitation, Idem: record.Ref(v.ID()), Invitation: &terms})

@@ -29,7 +29,7 @@ type memberGate struct {
 func (g *memberGate) check(ctx context.Context, c wire.Caller) error {
 	m := g.n.current()
 	_, isWitness := m.Witness(c.ID)
-	if c.Roles&(wire.Gateway|wire.Keeper|wire.Operator) != 0 || isWitness || c.ID == m.Mint.ID() {
+	if c.Roles&(wire.Gateway|wire.Keeper|wire.Operator) != 0 || isWitness || m.IsOperator(c.ID) {
 		return nil
 	}
 	if g.n.cfg.Closed {

@@ -19,7 +19,7 @@ import (
 func (t commands) invitationCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "invite", Usage: "Print an invitation to the mesh (requires the mint's key)",
+			Name: "invite", Usage: "Print an invitation to the mesh (for operators)",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "credits", Value: "0", Usage: "Grant `CREDITS` to each account that joins"},
 				&cli.StringFlag{Name: "uses", Value: "1", Usage: "Admit up to `N` accounts"},
@@ -41,22 +41,32 @@ func (t commands) invitationCommands() []*cli.Command {
 	}
 }
 
-// asOperator connects to the joined mesh, but fails early unless the user's key is its mint.
+// asOperator connects to the joined mesh, but fails early unless the user is one of its operators.
 func (t commands) asOperator(c *cli.Context, use func(context.Context, *client.Client, string) error) error {
 	dir, key, err := localnode.HomeAndKey(c)
 	if err != nil {
 		return err
 	}
-	switch m, joined, err := localnode.JoinedMesh(dir); {
+	m, joined, err := localnode.JoinedMesh(dir)
+	notOperator := &term.Refusal{Status: 4, Next: "ask the operator",
+		Text: term.Prefix(term.CommandName(c)) + "only the operator of mesh " + m.Value.Name + " can do this"}
+	switch {
 	case err != nil:
 		return err
 	case !joined:
 		return usageOf(c, "meshctl mesh init", "this home has no mesh")
-	case m.Value.Mint != key.PublicKey():
-		return &term.Refusal{Status: 4, Next: "ask the operator",
-			Text: term.Prefix(term.CommandName(c)) + "only the operator of mesh " + m.Value.Name + " can do this"}
+	case !m.Value.Params.Team && !m.Value.IsOperator(key.ID()):
+		return notOperator
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+		if cl.IsTeam() { // The team may have changed its operators since this home last asked.
+			if err := client.Retry(ctx, func() error { return cl.RefreshMembers(ctx) }); err != nil {
+				return err
+			}
+		}
+		if !cl.IsOperator() {
+			return notOperator
+		}
 		return use(ctx, cl, dir)
 	})
 }

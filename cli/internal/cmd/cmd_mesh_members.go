@@ -242,6 +242,7 @@ func (t commands) mintCommand() *cli.Command {
 			}
 			return t.changeMembers(c, nil, func(_ context.Context, _ *client.Client, next *record.Membership) error {
 				next.Mint = key
+				next.Operators = slices.DeleteFunc(next.Operators, func(k record.PublicKey) bool { return k == key })
 				return nil
 			})
 		}),

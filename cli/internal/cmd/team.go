@@ -49,3 +49,11 @@ func refuseInTeam(c *cli.Context) error {
 	return term.Usage("meshctl ledger report shows who has used whose devices",
 		"%sthis mesh is a team, in which everything is free", term.Prefix(term.CommandName(c)))
 }
+
+// requireTeam fails a command that has a meaning only in a team, if the mesh is not one.
+func requireTeam(c *cli.Context) error {
+	if term.InTeam(c) {
+		return nil
+	}
+	return usageOf(c, "meshctl mesh init --team", "this works only in a team")
+}

@@ -207,7 +207,7 @@ func (w *world) makeHistory() {
 	w.Check(os.Remove(w.Path("in/ledgers/unsigned/head")))
 	w.do(single, "models add $IN/llama")
 	w.do("founder", "mesh init --addr=$ADDR")
-	w.Retry(keeper, "mesh", "invite")
+	w.Run("colleague", "mesh", "join", w.Retry(keeper, "mesh", "invite"), "--name=colleague")
 }
 
 const history = `JOB= submit $IN/probe.wasm --label=k=v --input=data=$IN/data -o name --arg=out=a=text

@@ -10,6 +10,7 @@ import (
 	"idlemesh/cli/internal/report/ledgerview"
 	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 )
 
 // PartyID parses the ID or the name of an account or a node. It reads the ledger unless the ID is whole.
@@ -37,4 +38,17 @@ func (t Commands) findParty(c *cli.Context, s string, want members.Kind) (id rec
 		t.Hint("member", term.Named(id.Short(), s))
 	}
 	return id, err
+}
+
+// FindParty is like PartyID and NodeID for a command that has a client already.
+func (t Commands) FindParty(
+	ctx context.Context, c *cli.Context, cl *client.Client, s string, want members.Kind,
+) (record.NodeID, error) {
+	if id, err := record.ParseNodeID(s); err == nil {
+		return id, nil
+	}
+	if err := ledgerview.CheckID(s); err != nil && !members.IsName(s) {
+		return record.NodeID{}, term.Usage("meshctl key show", "%s%v", term.Prefix(term.CommandName(c)), err)
+	}
+	return ledgerview.FindParty(ctx, cl, s, want, localnode.OwnIDs(c)...)
 }

@@ -193,6 +193,9 @@ func (v *EntryView) fillSupervision(e record.Entry) bool {
 		m := e.Membership
 		v.Reason = fmt.Sprintf("change %d: gateways %d, keepers %d, quorum %d, mint %s",
 			m.N, len(m.Gateways), len(m.Keepers), m.Quorum, m.Mint.ID().Short())
+		for _, key := range m.Operators {
+			v.Reason += ", operator " + key.ID().Short()
+		}
 	default:
 		return false
 	}

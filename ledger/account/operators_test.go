@@ -1,0 +1,60 @@
+package account_test
+
+import (
+	"testing"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+)
+
+// appointing returns membership change n, which changes only the operators.
+func appointing(m *memState, n uint32, operators ...record.PublicKey) record.Entry {
+	next := m.mesh.NextMembership()
+	next.N, next.Operators = n, operators
+	return record.Entry{Kind: record.TypeMembership, Membership: &next}
+}
+
+func newOperatedTeam(t *testing.T) *memState {
+	t.Helper()
+	m := newTeam(t)
+	m.mesh.Level = record.LevelOperators
+	return m
+}
+
+func TestOperatorAppointsAndDismissesAnother(t *testing.T) {
+	m := newOperatedTeam(t)
+	second := invitation(0, 1)
+	second.Invitation.Key = pub(third)
+	runSteps(t, m,
+		step{"a member invites", now, tenant, second, account.ErrAuthor},
+		step{"a member appoints itself", now, tenant, approve(m, appointing(m, 1, pub(tenant)), tenant), account.ErrAuthor},
+		step{"a stranger is appointed", now, mint, approve(m, appointing(m, 1, pub(stranger)), mint), account.ErrEntry},
+		step{"the mint is appointed", now, mint, approve(m, appointing(m, 1, pub(mint)), mint), account.ErrEntry},
+		step{"a member is appointed", now, mint, approve(m, appointing(m, 1, pub(tenant)), mint), nil},
+		step{"the second operator invites", now, tenant, second, nil},
+		step{"it resigns", now, tenant, approve(m, appointing(m, 2), tenant), nil},
+		step{"it returns", now, tenant, approve(m, appointing(m, 3, pub(tenant)), tenant), account.ErrAuthor})
+}
+
+func TestOperatorChangesNoOtherMembers(t *testing.T) {
+	m := newOperatedTeam(t)
+	e := appointing(m, 1, pub(tenant))
+	e.Membership.Mint = pub(provider)
+	runSteps(t, m, step{"a new mint", now, mint, approve(m, e, mint), account.ErrAuthor})
+}
+
+func TestOperatorsNeedATeamAndItsLevel(t *testing.T) {
+	old, market := newTeam(t), newOperatedTeam(t)
+	market.mesh.Params.Team = false
+	for _, m := range []*memState{old, market} {
+		runSteps(t, m, step{"appoint", now, mint, approve(m, appointing(m, 1, pub(tenant)), keeper), account.ErrEntry})
+	}
+	m := newOperatedTeam(t)
+	var many []record.PublicKey
+	for i := range byte(record.MaxOperators + 1) {
+		many = append(many, record.PublicKey{i + 1})
+	}
+	if err := appointing(m, 1, many...).Membership.Check(m.mesh); err == nil {
+		t.Error("too many operators were accepted")
+	}
+}

@@ -1,0 +1,31 @@
+package client
+
+import (
+	"context"
+
+	"idlemesh/ledger/record"
+)
+
+// IsOperator reports whether the client's key administers the mesh, according to the members that Mesh has.
+func (c *Client) IsOperator() bool { return c.Mesh().Value.IsOperator(c.ID()) }
+
+// SetOperators replaces a team's operators besides the mint, and returns the number of that membership change. The
+// client's key must be an operator's. The call fails if Mesh lacks an earlier change; see RefreshMembers.
+func (c *Client) SetOperators(ctx context.Context, keys []record.PublicKey) (change uint32, _ error) {
+	m := c.Mesh().Value
+	next := m.NextMembership()
+	next.Operators = keys
+	e := record.Entry{V: 1, Kind: record.TypeMembership, Membership: &next}
+	matter, err := record.Matter(m, e)
+	if err != nil {
+		return 0, err
+	}
+	approval, err := record.Sign(c.key, record.Approval{Matter: matter})
+	if err != nil {
+		return 0, err
+	}
+	e.Idem = matter
+	e.Approvals = append(e.Approvals, approval)
+	_, err = c.Append(ctx, e)
+	return next.N, err
+}
