@@ -123,6 +123,8 @@ func effects(t entryContext, e record.Entry) (Effects, error) {
 		return rewind(t, e)
 	case record.TypeDelivered:
 		return deliver(t, *e.Delivered)
+	case record.TypeDirective:
+		return direct(t, *e.Directive)
 	case record.TypeMembership:
 		return changeMembers(t, e)
 	case record.TypeCheck, record.TypeAppeal, record.TypeRuling, record.TypeBan, record.TypeObservation,

@@ -9,8 +9,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// maxBanDays limits how far ahead a ban can expire, so that no ban outlives the keepers' attention.
-const maxBanDays = 3 * 366
+// MaxBanDays limits how far ahead a ban can expire, so that no ban outlives the keepers' attention.
+const MaxBanDays = 3 * 366
 
 // moduleBanName returns the name of a module's ban, which cannot collide with that of an account's.
 func moduleBanName(h record.ModuleHash) Name {
@@ -21,6 +21,11 @@ func moduleBanName(h record.ModuleHash) Name {
 func ban(t entryContext, e record.Entry) (Effects, error) {
 	if err := checkApprovals(t.originalMesh(), e); err != nil {
 		return Effects{}, err
+	}
+	if e.Ban.Until != 0 {
+		if err := checkNoOperator(t, e.Ban.Key); err != nil {
+			return Effects{}, err
+		}
 	}
 	return storeBan(t, *e.Ban)
 }
@@ -51,15 +56,16 @@ func storeBan(t entryContext, b record.Ban) (Effects, error) {
 		return Effects{}, rejectf(ErrEntry, "a ban needs a reason of one line and at most %d bytes", maxText)
 	case b.Until == 0 && was.Until <= t.now:
 		return Effects{}, rejectf(ErrUnknown, "%s is not banned", b.Subject())
-	case b.Until != 0 && (b.Until <= t.now || b.Until > t.now+maxBanDays*dayMillis):
-		return Effects{}, rejectf(ErrEntry, "a ban must expire within the next %d days", maxBanDays)
+	case b.Until != 0 && (b.Until <= t.now || b.Until > t.now+MaxBanDays*dayMillis):
+		return Effects{}, rejectf(ErrEntry, "a ban must expire within the next %d days", MaxBanDays)
 	}
 	f.setFact(FactBan, [32]byte{}, b.N)
 	f.setFact(name.Kind, name.Of, b)
 	return f, nil
 }
 
-// banOf returns the ban in force against a key's account or that account's owner, or nil if there is none.
+// banOf returns the ban in force against a key's account or that account's owner, or nil if there is none. A removal
+// from a team counts as a ban.
 func banOf(s State, key record.NodeID, now record.Millis) (*record.Ban, error) {
 	own, err := AccountOf(s, key)
 	if err != nil || own == (record.NodeID{}) {
@@ -68,6 +74,9 @@ func banOf(s State, key record.NodeID, now record.Millis) (*record.Ban, error) {
 	owner, err := payee(s, own)
 	if err != nil {
 		return nil, err
+	}
+	if removal, err := removalOf(s, own, owner); err != nil || removal != nil {
+		return removal, err
 	}
 	for _, of := range [...]record.NodeID{own, owner} {
 		var b record.Ban
@@ -97,7 +106,7 @@ func checkNotBanned(t entryContext, e record.Entry) error {
 		return nil
 	}
 	var count uint32
-	if err := t.Fact(Name{Kind: FactBan}, &count); err != nil || count == 0 {
+	if err := t.Fact(Name{Kind: FactBan}, &count); err != nil || count == 0 && !t.Mesh().Params.Team {
 		return err
 	}
 	if e.Lease != nil {

@@ -70,6 +70,7 @@ const (
 	// FactPurchase stores what the mint can still charge back of a purchase from LevelDelivery on, as a purchase struct.
 	// The key is the hash of the deposit's external reference.
 	FactPurchase
+	FactRestrictions // FactRestrictions stores what a team's operators have decided about an account, as Restrictions.
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.

@@ -102,6 +102,7 @@ func setName(t entryContext, n record.Naming) (f Effects, _ error) {
 
 // Admitted reports whether a key may trade in a mesh that admits only invited members. That is so for the mesh's own
 // keys, for an account that has used an invitation or has ever held credits, and for the nodes of such an account.
+// A removal from a team ends it.
 func Admitted(s State, key record.NodeID) (bool, error) {
 	s, err := withCurrentMembers(s)
 	if err != nil {
@@ -109,8 +110,16 @@ func Admitted(s State, key record.NodeID) (bool, error) {
 	}
 	own, errOwn := AccountOf(s, key)
 	owner, err := payee(s, own)
-	if err = cmp.Or(errOwn, err); err != nil || isMember(s.Mesh(), key) || isMember(s.Mesh(), owner) {
-		return err == nil, err
+	removal, errRemoval := removalOf(s, own, owner)
+	switch err = cmp.Or(errOwn, err, errRemoval); {
+	case err != nil:
+		return false, err
+	case isMember(s.Mesh(), key):
+		return true, nil
+	case removal != nil:
+		return false, nil
+	case isMember(s.Mesh(), owner):
+		return true, nil
 	}
 	for _, of := range [...]record.NodeID{owner, own} {
 		var invited bool

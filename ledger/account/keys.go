@@ -95,6 +95,10 @@ func checkKeyUnused(s State, key record.NodeID) error {
 	if of != key {
 		return rejectf(ErrDuplicate, "key %s already belongs to account %s", key.Short(), of.Short())
 	}
+	// A team's key has no balances, and could otherwise shed its restrictions by joining another account.
+	if r, err := restrictionsOf(s, key); err != nil || r != (Restrictions{}) {
+		return cmp.Or(err, rejectf(ErrEntry, "key %s is already in use as an account of its own", key.Short()))
+	}
 	for _, k := range partyKinds {
 		b, err := s.Balance(ID{k, key})
 		if err != nil {
@@ -138,8 +142,8 @@ func register(t entryContext, r record.Register) (Effects, error) {
 	return f, cmp.Or(checkNoFindings(t, t.by), f.moveFacts(t, t.by, to))
 }
 
-// moveFacts transfers an account's vesting schedule, pending stake withdrawals, owner, name and admission to another
-// account.
+// moveFacts transfers an account's vesting schedule, pending stake withdrawals, owner, name, admission and
+// restrictions to another account.
 func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	var (
 		v       Vesting
@@ -147,9 +151,11 @@ func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 		owner   record.NodeID
 		name    string
 		invited bool
+		r       Restrictions
 	)
 	for kind, into := range map[FactKind]any{
 		FactVesting: &v, FactLeaving: &l, FactOwner: &owner, FactName: &name, FactInvited: &invited,
+		FactRestrictions: &r,
 	} {
 		if err := s.Fact(Name{kind, from}, into); err != nil {
 			return err
@@ -172,6 +178,9 @@ func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	}
 	if invited {
 		f.setFact(FactInvited, to, true)
+	}
+	if r != (Restrictions{}) {
+		f.setFact(FactRestrictions, to, r)
 	}
 	return nil
 }

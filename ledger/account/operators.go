@@ -39,3 +39,46 @@ func checkNewOperators(t entryContext, c record.Membership) error {
 	}
 	return nil
 }
+
+// requireTeamOperator rejects an act of a key that is not an operator of a team.
+func requireTeamOperator(t entryContext, key record.NodeID, action string) error {
+	if m := t.Mesh(); !m.Params.Team || !m.IsOperator(key) {
+		return rejectf(ErrAuthor, "only a team's operator can %s", action)
+	}
+	return requireLevel(t, record.LevelOperators, "this act of an operator")
+}
+
+// hasOperatorRules reports whether the mesh is a team at LevelOperators or higher.
+func hasOperatorRules(s State) (bool, error) {
+	if !s.Mesh().Params.Team {
+		return false, nil
+	}
+	level, err := LevelOf(s)
+	return level >= record.LevelOperators, err
+}
+
+// checkNoOperator rejects the ban or the removal of an operator's account, so that a team cannot lock itself out.
+func checkNoOperator(s State, subject record.NodeID) error {
+	if applies, err := hasOperatorRules(s); err != nil || !applies {
+		return err
+	}
+	of, err := AccountOf(s, subject)
+	for _, key := range s.Mesh().Operators() {
+		operator, errOperator := AccountOf(s, key.ID())
+		if err = cmp.Or(err, errOperator); err == nil && operator == of {
+			return rejectf(ErrEntry, "%s is an operator; first run meshctl mesh operator remove", subject.Short())
+		}
+	}
+	return err
+}
+
+// checkOperatorsCancel verifies that a cancellation with a reason comes from a team's operator.
+func checkOperatorsCancel(t entryContext, c record.Signed[record.Cancel]) error {
+	if c.Value.Reason == "" {
+		return nil
+	}
+	if err := record.CheckReason(c.Value.Reason); err != nil {
+		return rejectf(ErrEntry, "%v", err)
+	}
+	return requireTeamOperator(t, c.By(), "cancel a job with a reason")
+}

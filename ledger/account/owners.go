@@ -2,8 +2,8 @@ package account
 
 import "idlemesh/ledger/record"
 
-// Owners replays log entries to track the account of each key, the owner of each node, and the bans. It is meant for
-// nodes that do not store the ledger. The zero value corresponds to an empty log.
+// Owners replays log entries to track the account of each key, the owner of each node, the bans and a team's
+// restrictions. It is meant for nodes that do not store the ledger. The zero value corresponds to an empty log.
 type Owners struct {
 	facts keyFacts
 	// These fields hold the latest expiry of any ban of a key and of a module.
@@ -25,10 +25,14 @@ func (s keyFacts) Fact(n Name, into any) error {
 	return nil
 }
 
-// Apply processes the next log entry and reports whether it changed keys or ownership.
+// Apply processes the next log entry and reports whether it changed keys, ownership or restrictions.
 func (o *Owners) Apply(by record.NodeID, at record.Millis, e record.Entry) bool {
 	if e.Ban != nil {
 		o.applyBan(at, *e.Ban)
+	}
+	if e.Directive != nil {
+		o.applyDirective(*e.Directive)
+		return true
 	}
 	if e.Kind < record.TypeRegister || e.Kind > record.TypeOwn {
 		return false
@@ -47,6 +51,14 @@ func (o *Owners) applyBan(at record.Millis, b record.Ban) {
 		o.keysBannedUntil = max(o.keysBannedUntil, b.Until)
 	} else {
 		o.modulesBannedUntil = max(o.modulesBannedUntil, b.Until)
+	}
+}
+
+func (o *Owners) applyDirective(d record.Directive) {
+	f, _ := storeDirective(o.facts, d) // The ledger has accepted the same directive.
+	o.store(f)
+	if d.Action == record.RemoveMember {
+		o.keysBannedUntil = record.Forever
 	}
 }
 
@@ -71,6 +83,18 @@ func (o *Owners) Of(node record.NodeID) record.NodeID {
 	own := o.Account(node)
 	owner, _ := payee(o.facts, own)
 	return zeroIfDefault(owner, own)
+}
+
+// Member returns the account on whose behalf a key acts in a team: its own, or its owner's if it is a node.
+func (o *Owners) Member(key record.NodeID) record.NodeID {
+	owner, _ := payee(o.facts, o.Account(key))
+	return owner
+}
+
+// Restrictions returns what a team's operators have decided about a key's own account.
+func (o *Owners) Restrictions(key record.NodeID) Restrictions {
+	r, _ := restrictionsOf(o.facts, o.Account(key))
+	return r
 }
 
 // KeyBan returns the ban in force against a key's account or that account's owner, or nil.

@@ -283,11 +283,11 @@ func cancel(t entryContext, c record.Signed[record.Cancel]) (Effects, error) {
 		return Effects{}, err
 	}
 	tenant, err := AccountOf(t, job.Tenant)
-	switch {
+	switch err = cmp.Or(err, checkOperatorsCancel(t, c)); {
 	case err != nil:
 		return Effects{}, err
-	// Only the tenant may cancel. A gateway that acts for the tenant ends a job with a Close entry instead.
-	case by != tenant:
+	// A gateway that acts for the tenant ends a job with a Close entry instead.
+	case by != tenant && c.Value.Reason == "":
 		return Effects{}, rejectf(ErrAuthor, "only the tenant can cancel a job")
 	case job.Cancelled:
 		return Effects{}, rejectf(ErrDuplicate, "%s is already cancelled", c.Value.Job.JobID())

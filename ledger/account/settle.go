@@ -33,7 +33,7 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	if err := cmp.Or(f.excuse(level, job, e), f.pay(t, l, v.Amount, e.Drawn)); err != nil {
+	if err := cmp.Or(f.excuse(t, level, job, e), f.pay(t, l, v.Amount, e.Drawn)); err != nil {
 		return Effects{}, err
 	}
 	f.LeaseAfter.Contest = challengeDeadline(t, job, r, v.Amount)
@@ -46,7 +46,7 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 // excuse decides whether a settled lease counts against the task's retries. It does not if the gateway has preempted or
 // moved the task. A durable service whose lease ends at a snapshot gets all its retries back, because it may outlive
 // any number of providers.
-func (f *Effects) excuse(level record.Level, job Job, e record.Settle) error {
+func (f *Effects) excuse(s State, level record.Level, job Job, e record.Settle) error {
 	f.TaskAfter.Renewable = e.Receipt.Value.End == record.Saved
 	switch {
 	case !e.Excused() && f.TaskAfter.Renewable:
@@ -58,7 +58,7 @@ func (f *Effects) excuse(level record.Level, job Job, e record.Settle) error {
 	case level < record.LevelBilling || !e.Receipt.Value.Interim() || e.Redeemed() || e.Preempted && e.Moved:
 		return rejectf(ErrEntry, "only a gateway's settlement of an interim receipt can be either preempted or moved")
 	case e.Preempted:
-		return f.countPreemption(job)
+		return f.countPreemption(s, job)
 	case f.TaskAfter.Moved > 0:
 		return rejectf(ErrEntry, "a slow task can be moved only once")
 	}
@@ -66,8 +66,13 @@ func (f *Effects) excuse(level record.Level, job Job, e record.Settle) error {
 	return nil
 }
 
-func (f *Effects) countPreemption(job Job) error {
-	if f.TaskAfter.Preempted++; f.TaskAfter.Preempted > job.Terms.Preemptions {
+// countPreemption enforces a job's limit on preemptions. A team has none, or a member could keep any slot.
+func (f *Effects) countPreemption(s State, job Job) error {
+	f.TaskAfter.Preempted++
+	if isUnlimited, err := hasOperatorRules(s); err != nil || isUnlimited {
+		return err
+	}
+	if f.TaskAfter.Preempted > job.Terms.Preemptions {
 		return rejectf(ErrEntry, "the job allows at most %d preemptions per task", job.Terms.Preemptions)
 	}
 	return nil
@@ -185,7 +190,7 @@ func cut(t entryContext, c record.Cut) (Effects, error) {
 	}
 	f, err := endLease(t, c.Lease, l, job, Cut)
 	if err == nil && c.Preempted {
-		err = f.countPreemption(job)
+		err = f.countPreemption(t, job)
 	}
 	if err == nil {
 		err = f.pay(t, l, l.Vouched, false)

@@ -27,6 +27,9 @@ func (b Ban) Subject() string {
 
 // String describes a ban in force.
 func (b Ban) String() string {
+	if b.Until == Forever {
+		return fmt.Sprintf("an operator has removed %s from the team: %s", b.Key.Short(), b.Reason)
+	}
 	return fmt.Sprintf("%s is banned until %s: %s", b.Subject(), b.Until.Time().UTC().Format("2006-01-02 15:04 UTC"),
 		b.Reason)
 }

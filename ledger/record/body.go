@@ -27,7 +27,7 @@ func (e Entry) HasBody() bool {
 		TypeUptimeReward: e.UptimeReward != nil, TypeInvitation: e.Invitation != nil,
 		TypeInvitationEnd: e.InvitationEnd != nil, TypeJoin: e.Join != nil, TypeName: e.Naming != nil,
 		TypeExchange: e.Exchange != nil, TypeChargeback: e.Chargeback != nil, TypePayout: e.Payout != nil,
-		TypeRewind: e.Rewind != nil, TypeDelivered: e.Delivered != nil,
+		TypeRewind: e.Rewind != nil, TypeDelivered: e.Delivered != nil, TypeDirective: e.Directive != nil,
 	}
 	set := 0
 	for _, there := range bodies {

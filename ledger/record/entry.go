@@ -28,7 +28,7 @@ const (
 	TypeReward   EntryType = 13 // Reward: pays from the mesh's fee or insurance account
 	TypeTopUp    EntryType = 14 // TopUp: increases a job's escrow or the amount reserved for a lease
 
-	TypeCancel EntryType = 15 // Cancel: the tenant cancels a job
+	TypeCancel EntryType = 15 // Cancel: the tenant or a team's operator cancels a job
 	// Entries that manage keys and node ownership.
 	TypeRegister EntryType = 16 // Register: creates an account whose key can be replaced
 	TypeRotate   EntryType = 17 // Rotate: replaces an account's key after 24 hours
@@ -75,6 +75,8 @@ const (
 	TypeRewind EntryType = 48 // Rewind: sets ledger time back after a wrong clock has moved it into the future
 
 	TypeDelivered EntryType = 49 // Delivered: a gateway holds all that the check of a drawn lease needs
+
+	TypeDirective EntryType = 50 // Directive: a team's operator removes or limits a member, or retires or drains a node
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -91,7 +93,7 @@ var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: 
 	TypeObservation: "observation", TypeEndorsement: "endorsement", TypeUptimeReward: "uptime-reward",
 	TypeInvitation: "invitation", TypeInvitationEnd: "invitation-end", TypeJoin: "join", TypeName: "name",
 	TypeExchange: "exchange", TypeChargeback: "chargeback", TypePayout: "payout", TypeRewind: "rewind",
-	TypeDelivered: "delivered"}
+	TypeDelivered: "delivered", TypeDirective: "directive"}
 
 // ParseEntryType reads a type's name.
 func ParseEntryType(s string) (EntryType, error) {
@@ -189,6 +191,8 @@ type Entry struct {
 	Rewind *Rewind `cbor:"57,keyasint,omitempty"`
 
 	Delivered *Delivered `cbor:"58,keyasint,omitempty"`
+
+	Directive *Directive `cbor:"59,keyasint,omitempty"`
 }
 
 // Type implements Record.
@@ -236,7 +240,7 @@ func (s Settle) Redeemed() bool { return s.Voucher.Value.Receipt == Ref{} }
 type Cut struct {
 	Lease Ref `cbor:"1,keyasint"`
 	// Preempted is set if a task of a higher tier preempted this task, which is not the provider's fault.
-	// Job.Preemptions limits the number of preemptions per task.
+	// Job.Preemptions limits the number of preemptions per task, except in a team from LevelOperators on.
 	Preempted bool `cbor:"2,keyasint,omitempty"`
 }
 
@@ -252,6 +256,8 @@ type Close struct {
 // carries the tenant's own signature, so any party may submit it to the ledger.
 type Cancel struct {
 	Job Ref `cbor:"1,keyasint"`
+	// Reason is set if a team's operator signs instead of the tenant. The field requires LevelOperators.
+	Reason string `cbor:"2,keyasint,omitempty"`
 }
 
 // Type implements Record.

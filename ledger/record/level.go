@@ -35,7 +35,8 @@ const LevelEvidence = LevelState
 // LevelOwnKernels is the level from which gateways and keepers can recompute a task that brings its own kernels.
 const LevelOwnKernels = LevelTeam
 
-// LevelOperators is the level from which a team can have several operators, who can give orders and end any job.
+// LevelOperators is the level from which a team can have several operators, who can issue directives and end
+// any job. From this level on, a team's job also cannot limit its preemptions.
 const LevelOperators = LevelArrays
 
 // OldestLevel is the lowest feature level at which this release runs a mesh. A keeper raises an older mesh to it, so

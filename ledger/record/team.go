@@ -8,7 +8,7 @@ func TeamParams() Params {
 	p := DefaultParams()
 	p.Team = true
 	p.Access.InvitedOnly = true
-	// No rent is due at a rate of zero, but the rents also let a higher tier displace a task without a snapshot.
+	// No rent is due at a rate of zero, but the receipts of a lease with rent report how long its task has waited.
 	rent := defaultRent()
 	p.Rent = RentParams{Bronze: rent.Bronze, Silver: rent.Silver, Gold: rent.Gold}
 	return p

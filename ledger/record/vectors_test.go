@@ -160,7 +160,7 @@ var bodyName = map[EntryType]string{
 	TypeObservation: "Observation", TypeEndorsement: "Endorsement", TypeUptimeReward: "UptimeReward",
 	TypeInvitation: "Invitation", TypeInvitationEnd: "InvitationEnd", TypeJoin: "Join", TypeName: "Naming",
 	TypeExchange: "Exchange", TypeChargeback: "Chargeback", TypePayout: "Payout", TypeRewind: "Rewind",
-	TypeDelivered: "Delivered",
+	TypeDelivered: "Delivered", TypeDirective: "Directive",
 }
 
 func readVectors(t testing.TB) (out []vector) {

@@ -76,7 +76,7 @@ func (c *Client) CheckLimit(ctx context.Context, gateway record.NodeID) (wire.Ch
 // forecastChecks fills in how a request's tasks would be checked.
 func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body, f *Forecast) (err error) {
 	var rep wire.CheckableReply
-	if r.mayExceedCheckers() {
+	if r.mayExceedCheckers() || c.IsTeam() {
 		rep, err = c.askCheckable(ctx, r, body, f.Refusal == nil)
 	}
 	terms := c.terms(r, c.Gateway())
@@ -89,6 +89,8 @@ func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body
 		if r.Verify && f.Refusal == nil {
 			f.Refusal = rep.VerifyError()
 		}
+	case rep.Why == wire.WhyOnlyGateway:
+		f.Check, f.HasParts = record.Unchecked, false
 	case terms.Check == record.Unchecked:
 		f.CheckNote = "a job with secrets, without retention or with the audit mode none allows no checks"
 	case r.Service && !f.HasParts && !r.Verify:

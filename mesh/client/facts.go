@@ -137,3 +137,17 @@ func (c *Client) InvitedCredits(ctx context.Context, of record.NodeID) (account.
 	return c.factOf[account.Invited](ctx, wire.FactsRequest{Kind: account.FactInvitedCredits},
 		account.ID{Kind: account.Tenant, Owner: of}.FactKey())
 }
+
+// Restrictions returns what a team's operators have decided about each of some members and nodes.
+func (c *Client) Restrictions(ctx context.Context, ids ...record.NodeID) ([]account.Restrictions, error) {
+	return c.factsOf[account.Restrictions](ctx, wire.FactsRequest{Kind: account.FactRestrictions, Accounts: true}, ids...)
+}
+
+// HaveAttested reports for each of some nodes whether it has ever published a benchmark, as every provider does.
+func (c *Client) HaveAttested(ctx context.Context, nodes ...record.NodeID) (list []bool, _ error) {
+	days, err := c.factsOf[uint32](ctx, wire.FactsRequest{Kind: account.FactAttested, Accounts: true}, nodes...)
+	for _, day := range days {
+		list = append(list, day > 0)
+	}
+	return list, err
+}

@@ -29,3 +29,13 @@ func (c *Client) SetOperators(ctx context.Context, keys []record.PublicKey) (cha
 	_, err = c.Append(ctx, e)
 	return next.N, err
 }
+
+// Direct records a directive about a team's member or node. The client's key must be an operator's. The call retries
+// while the keepers are unavailable.
+func (c *Client) Direct(ctx context.Context, d record.Directive) error {
+	e := record.Entry{Kind: record.TypeDirective, Idem: record.Ref(random(len(record.Ref{}))), Directive: &d}
+	return Retry(ctx, func() error {
+		_, err := c.Append(ctx, e)
+		return err
+	})
+}

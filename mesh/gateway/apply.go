@@ -62,6 +62,7 @@ func (g *Gateway) reactLocked(j *job, e follower.Entry) {
 		g.env.Work.Go(func(context.Context) { g.storage.DiscardSnapshot(j.signed, e.Check.Lease) })
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
+		g.fleet.CountLease(j.signed.By(), e)
 		if j.state.supervised() {
 			g.storage.AllowOutputs(e.Lease.Value.Bid.By(), j.signed.Value)
 			g.fleet.LeaseBegan(e)
@@ -138,6 +139,7 @@ func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) 
 		j.feed.record(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.Index})
 	case e.Cancel != nil:
 		j.logged.stopped = e.Idem == stopKey(j.ref)
+		j.logged.operatorsReason = e.Cancel.Value.Reason
 	case e.Adopt != nil:
 		j.logged.supervisor, j.logged.adopted = e.By, e.Time
 	case e.Lease != nil && e.Lease.Value.Renews != record.Ref{}: // The tenant sees one run.

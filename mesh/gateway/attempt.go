@@ -172,7 +172,7 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 	g.preferSavedWork(ctx, a)
 	r := a.end.Receipt.Value
 	hasLeft := r.Interim() && a.end.Renewal == nil
-	preempted := hasLeft && a.preempted()
+	preempted := hasLeft && g.endsAsPreempted(a)
 	task, _ := a.task()
 	// A task that the gateway moves to another provider does not use up a retry, but the ledger allows that only once.
 	moved := hasLeft && !preempted && (a.progress.slow != nil || a.isRefuted && task.Moved == 0)

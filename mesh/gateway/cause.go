@@ -102,6 +102,10 @@ func (j *job) endErrLocked() *wire.Error {
 	if slices.ContainsFunc(j.plan.Tasks, plan.Task.IsRefuted) {
 		return errRefuted()
 	}
+	reason := j.logged.operatorsReason
+	if reason != "" && !j.logged.stopped && j.plan.Closed == record.ByTenant {
+		return wire.CancelledByOperator(reason)
+	}
 	if !j.logged.stopped || j.plan.Closed != record.ByTenant || j.failure.cause != nil {
 		return j.failure.cause
 	}
@@ -109,6 +113,9 @@ func (j *job) endErrLocked() *wire.Error {
 		if t.Checked.Rejects() {
 			return checkFailure(shard, t, j.signed.Value.Check)
 		}
+	}
+	if reason != "" {
+		return wire.StoppedByOperator(reason)
 	}
 	return wire.Stopped()
 }

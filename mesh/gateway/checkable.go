@@ -110,7 +110,7 @@ func (c checkCapacity) decide(j record.Job, gatewayOnly bool, others fleet.Cover
 }
 
 // coverage returns the checkers of the providers that could get a job. The tasks of the gateway's own node need none
-// unless the job pays for checks, because they are never drawn.
+// unless the job pays for checks, because they are not drawn without one.
 func (g *Gateway) coverage(ctx context.Context, q wire.PreflightRequest, gatewayOnly bool) (fleet.Coverage, error) {
 	c, err := g.fleet.Coverage(ctx, q, func(id record.NodeID) bool { return !gatewayOnly && g.verifier.MayCheck(id) })
 	if q.Quote.Terms.Check != record.CheckAll {
@@ -121,6 +121,23 @@ func (g *Gateway) coverage(ctx context.Context, q wire.PreflightRequest, gateway
 
 // checkable handles the Checkable RPC.
 func (g *Gateway) checkable(ctx context.Context, _ wire.Caller, q wire.CheckableRequest) (wire.CheckableReply, error) {
+	rep, err := g.checkableBySize(ctx, q)
+	if err != nil || rep.No || !g.env.IsTeam() || q.Job.Quote.Terms.Check == record.CheckAll {
+		return rep, err
+	}
+	c, err := g.fleet.Coverage(ctx, q.Job, g.verifier.MayCheck)
+	switch own := slices.IndexFunc(c.Providers, func(p fleet.Cover) bool { return p.Node == g.env.ID }); {
+	case own < 0 || c.Providers[own].CheckerVRAM > 0 && !q.GatewayOnly:
+	case len(c.Providers) == 1:
+		rep.Why = wire.WhyOnlyGateway
+	default:
+		rep.Why = cmp.Or(rep.Why, "no other machine can check the results of the gateway's own node")
+	}
+	return rep, err
+}
+
+// checkableBySize says whether some machine has the memory to check a job's tasks.
+func (g *Gateway) checkableBySize(ctx context.Context, q wire.CheckableRequest) (wire.CheckableReply, error) {
 	terms, capacity := q.Job.Quote.Terms, g.cfg.checkCapacity()
 	fitsHere := capacity.shortage(terms) == ""
 	if fitsHere && declaredVRAM(terms) > 0 {

@@ -27,7 +27,7 @@ func (g *Gateway) finishJob(ctx context.Context, _ wire.Caller, q wire.FinishReq
 	switch {
 	case err != nil:
 		return wire.Ack{}, err
-	case q.Cancel.By() != j.signed.By():
+	case !g.mayCancel(j, q.Cancel):
 		return wire.Ack{}, wire.Refuse(wire.Denied, "cancel: not signed by the job's tenant")
 	}
 	if _, remote := g.supervisorOf(j); remote { // Providers obey only the job's supervisor.

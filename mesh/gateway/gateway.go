@@ -186,6 +186,8 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Cancel, g.cancel)
 	wire.Handle(m, wire.StopJob, g.stopJob)
 	wire.Handle(m, wire.FinishJob, g.finishJob)
+	wire.Handle(m, wire.EndJob, g.endJob)
+	wire.HandleStream(m, wire.Queue, g.listQueue)
 	wire.HandleStream(m, wire.Checkpoints, g.listCheckpoints)
 	wire.Handle(m, wire.Metrics, g.taskMetrics)
 	wire.Handle(m, wire.Profile, g.taskProfile)

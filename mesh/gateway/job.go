@@ -50,6 +50,8 @@ type ledgerInfo struct {
 	ours           bool   // the job names this gateway, or this gateway has supervised it
 	stopped        bool   // the job's Cancel entry is a stop
 	delegation     uint64 // index of the Delegate entry that names this gateway; zero if there is none
+	// The operatorsReason field is set if a team's operator has cancelled or stopped the job.
+	operatorsReason string
 }
 
 // failureState tracks a job's errors and its backoff.

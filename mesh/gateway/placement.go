@@ -59,7 +59,7 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 			t.Past = past
 		}
 		t.Past.Saves = (t.Past.Saves || j.tasks[w.Shard].snapshot != nil) &&
-			j.plan.Tasks[w.Shard].Preempted < t.Terms.Preemptions
+			j.plan.Tasks[w.Shard].Preempted < g.maxPreemptions(t.Terms)
 		tasks = append(tasks, t)
 	}
 	return tasks
@@ -78,6 +78,8 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task) {
 	case !j.body.Pool || hasStarted && j.isElasticLocked():
 		j.placement.held, rounds = g.fleet.Place(j.demandLocked(tasks))
 	case len(tasks) == 0:
+	case hasStarted && j.plan.Tasks[tasks[0].Shard].Preempted > 0:
+		j.abortLocked(wire.Refuse(wire.Internal, "a task of the pool was preempted; submit it again"))
 	case hasStarted:
 		j.abortLocked(wire.Refuse(wire.Internal, "the pool started without one of its tasks; submit it again"))
 	default:

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"math"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
@@ -20,8 +21,9 @@ func (g *Gateway) preempt() {
 					t.Since = t.Chain.Began
 				}
 				runs = append(runs, market.Run{Lease: t.Lease, Node: t.Node, Tier: a.Terms.Tier,
-					Opened: j.logged.created, Since: t.Since,
-					Preempted: t.Preempted, Most: a.Terms.Preemptions, Saved: a.snapshotLocked() != nil || a.Terms.IsDurable(),
+					Opened: j.logged.created, Since: t.Since, Expires: a.Terms.Expires,
+					Preempted: t.Preempted, Most: g.maxPreemptions(a.Terms),
+					Saved: a.snapshotLocked() != nil || a.Terms.IsDurable(), IsService: j.body.Service,
 					Leaving: a.preempted(), Devices: a.Lease.Value.Bid.Value.Devices(), Tenant: j.signed.By()})
 			}
 		}
@@ -39,4 +41,19 @@ func (g *Gateway) giveNotice(a *attempt, notice record.Millis) {
 			a.preemptDeadline.Store(0)
 		}
 	})
+}
+
+// maxPreemptions returns how many preemptions of each of a job's tasks the ledger accepts.
+func (g *Gateway) maxPreemptions(terms record.Job) uint32 {
+	if g.env.IsTeam() && g.env.Level() >= record.LevelOperators {
+		return math.MaxUint32
+	}
+	return terms.Preemptions
+}
+
+// endsAsPreempted reports whether the ledger is told that an attempt was preempted. Below LevelOperators, an owner also
+// preempts a task that has reached its limit, and that attempt ends as if the owner had paused the node.
+func (g *Gateway) endsAsPreempted(a *attempt) bool {
+	task, _ := a.task()
+	return a.preempted() && task.Preempted < g.maxPreemptions(a.Terms)
 }

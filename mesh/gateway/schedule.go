@@ -214,7 +214,7 @@ func (g *Gateway) cancelWithKey(ctx context.Context, q wire.CancelRequest, key r
 		return wire.Ack{}, err
 	}
 	switch _, remote := g.supervisorOf(j); {
-	case q.Cancel.By() != j.signed.By():
+	case !g.mayCancel(j, q.Cancel):
 		return wire.Ack{}, wire.Refuse(wire.Denied, "cancel: not signed by the job's tenant")
 	// No gateway admitted the job, so none would close it.
 	case g.jobs.get(ref) == nil && !remote && j.info().Ended == 0:

@@ -103,7 +103,7 @@ func (g *Gateway) settleSavedWork(ctx context.Context, a *attempt) bool {
 		return false
 	}
 	a.end = wire.LeaseEvent{Receipt: &saved.Receipt, Manifest: saved.Manifest}
-	err := g.settle(ctx, a, a.preempted(), false)
+	err := g.settle(ctx, a, g.endsAsPreempted(a), false)
 	a.err = errors.Join(a.err, err)
 	return err == nil
 }
@@ -138,6 +138,6 @@ func (g *Gateway) cut(ctx context.Context, a *attempt) error {
 	ref := a.Lease.Ref()
 	return g.env.Ledger.Write(ctx, record.Entry{
 		Kind: record.TypeCut, Stream: a.job.ref, Idem: follower.Idem("cut", ref),
-		Cut: &record.Cut{Lease: ref, Preempted: a.preempted()},
+		Cut: &record.Cut{Lease: ref, Preempted: g.endsAsPreempted(a)},
 	})
 }

@@ -92,6 +92,12 @@ func (g *Gateway) waitReasonLocked(j *job) string {
 	case now < w.refusedAt+refusalTTL:
 		return w.refusal
 	}
+	if g.env.IsTeam() {
+		member := g.fleet.Member(j.signed.By())
+		if why := g.fleet.Waits(member).Restriction(member, tasks[0], j.slotsNeededLocked()); why != "" {
+			return why
+		}
+	}
 	if why := g.fleet.Obstacle(tasks[0]); why != nil {
 		return why.Error()
 	}

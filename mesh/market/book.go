@@ -45,9 +45,12 @@ type Book struct {
 	stepSeq     uint64
 	nodes       map[record.NodeID]*node
 	jobs        map[record.Ref]*queue
-	lastServed  map[record.NodeID]uint64          // for each tenant, the value of stepSeq when it was last served
-	lastSaved   lease                             // the last to end as record.Saved; a renewal follows at once
-	slotsHeld   map[record.NodeID]int             // by tenant; set by Book.order
+	lastServed  map[record.NodeID]uint64 // for each tenant, the value of stepSeq when it was last served
+	lastSaved   lease                    // the last to end as record.Saved; a renewal follows at once
+	shares      *shareTable              // set by Book.order
+	roster      Roster
+	uses        map[record.Ref]use                // by lease; empty outside a team
+	usage       map[record.NodeID]Usage           // by tenant; empty outside a team
 	owned       map[record.NodeID][]record.NodeID // nodes by owner
 	ownerWaits  map[record.Ref]ownerWait          // by job; empty outside a team
 	holds       map[taskKey]hold
@@ -67,7 +70,11 @@ type node struct {
 	poolHeldUntil  record.Millis // until this time, the node is kept for a gang-scheduled job (a pool)
 	reputation     Reputation
 	suspendedUntil record.Millis // counts as busy until this time, regardless of adverts
+	drained        string        // the reason for which a team's operator has drained the node, or empty
 }
+
+// isBarred reports whether the node gets no tasks, whatever its adverts say.
+func (n *node) isBarred(now record.Millis) bool { return n.suspendedUntil > now || n.drained != "" }
 
 type taskKey struct {
 	job   record.Ref
@@ -100,8 +107,8 @@ func NewBook(p record.Params, gracePeriod record.Millis) *Book {
 	return &Book{params: p, reference: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{},
 		jobs: map[record.Ref]*queue{}, lastServed: map[record.NodeID]uint64{},
 		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{},
-		streaks: map[record.NodeID]lossStreak{}, slotsHeld: map[record.NodeID]int{},
-		ownerWaits: map[record.Ref]ownerWait{}}
+		streaks: map[record.NodeID]lossStreak{}, ownerWaits: map[record.Ref]ownerWait{},
+		roster: keysAsMembers{}, uses: map[record.Ref]use{}, usage: map[record.NodeID]Usage{}}
 }
 
 // Suspend stops assigning tasks to the node until the given time.
@@ -110,14 +117,17 @@ func (b *Book) Suspend(id record.NodeID, until record.Millis) {
 	n.suspendedUntil = max(n.suspendedUntil, until)
 }
 
-// Suspended reports whether the node gets no tasks because of Suspend.
+// Suspended reports whether the node gets no tasks because of Suspend or SetDrained.
 func (b *Book) Suspended(now record.Millis, id record.NodeID) bool {
 	n := b.nodes[id]
-	return n != nil && n.suspendedUntil > now
+	return n != nil && n.isBarred(now)
 }
 
 // Reinstate ends a node's suspension.
 func (b *Book) Reinstate(id record.NodeID) { b.node(id).suspendedUntil = 0 }
+
+// SetDrained keeps new tasks off a team's node for a reason. An empty reason ends that.
+func (b *Book) SetDrained(id record.NodeID, reason string) { b.node(id).drained = reason }
 
 // SetParams replaces the market parameters.
 func (b *Book) SetParams(p record.Params) { b.params = p }

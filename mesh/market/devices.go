@@ -54,7 +54,7 @@ func (d *device) candidate(now record.Millis) Candidate {
 		ID: n.id, Index: d.index, Owner: n.owner, Advert: d.advert, Standing: n.reputation.decayedTo(now),
 		Age: now - n.since, RTT: n.rtt, Busy: d.busy, Lacks: n.lacks, Evidence: d.evidence, speeds: d.speeds,
 	}
-	if max(d.backoffUntil, n.suspendedUntil, d.claimedUntil, n.poolHeldUntil) > now {
+	if max(d.backoffUntil, d.claimedUntil, n.poolHeldUntil) > now || n.isBarred(now) {
 		c.Busy = max(c.Busy, c.Advert.Slots)
 	}
 	return c

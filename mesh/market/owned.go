@@ -141,7 +141,7 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 	cost = math.MaxUint64
 	for i, id := range slices.Concat(h.Reserved, h.Owned) {
 		n, reserved := b.nodes[id], i < len(h.Reserved)
-		if n == nil || n.suspendedUntil > now || !reserved && slices.Contains(h.Reserved, id) {
+		if n == nil || n.isBarred(now) || !reserved && slices.Contains(h.Reserved, id) {
 			continue
 		}
 		devices, waived := n.devices, reasonSet(1<<TooExpensive|1<<WrongTier|1<<Avoided|1<<Busy)
@@ -200,7 +200,7 @@ func (b *Book) Assign(now record.Millis, s Step, bids []Bid) Result {
 // It returns false for a suspended node.
 func (b *Book) Advertises(now record.Millis, id record.NodeID, d record.Device) bool {
 	n := b.nodes[id]
-	if n == nil || n.suspendedUntil > now {
+	if n == nil || n.isBarred(now) {
 		return false
 	}
 	a := &n.devices[0].advert

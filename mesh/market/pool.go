@@ -23,7 +23,7 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 	}
 	all := b.candidates(now)
 	for i, c := range all {
-		if d := b.nodes[c.ID].devices[c.Index]; max(d.backoffUntil, d.node.suspendedUntil, d.claimedUntil) <= now {
+		if d := b.nodes[c.ID].devices[c.Index]; max(d.backoffUntil, d.claimedUntil) <= now && !d.node.isBarred(now) {
 			all[i].Busy = d.busy // this job is a pool, so it may use nodes that are being kept for pools
 		}
 	}
@@ -41,6 +41,9 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 		err.text = TooFewForPool(len(tasks), ever, n.nodes)
 		err.adviseForPool(len(tasks), ever)
 		return Step{Tasks: tasks, Err: err}, now >= b.startedAt+b.gracePeriod
+	}
+	if b.params.Team {
+		n.fits = b.withinShare(now, tasks, n.fits)
 	}
 	if len(n.fits) < len(tasks) {
 		for _, f := range n.fits {

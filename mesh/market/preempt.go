@@ -46,6 +46,8 @@ type Run struct {
 	Devices   record.DeviceSet // zero means the node's first device
 	Tenant    record.NodeID
 	ByOwner   bool // the tenant owns the node
+	IsService bool
+	Expires   record.Millis // latest time at which the task may start again
 }
 
 // Notice returns the grace period that r gets when it is preempted.
@@ -54,6 +56,14 @@ func (r Run) Notice() record.Millis {
 		return unsavedNotice
 	}
 	return Notice(r.Tier)
+}
+
+// NoticeIn is like Notice in a mesh with the parameters p. In a team, no tier lets a run keep its slot for longer.
+func (r Run) NoticeIn(p record.Params) record.Millis {
+	if p.Team {
+		r.Tier = record.Bronze
+	}
+	return r.Notice()
 }
 
 // preemptibleBy reports whether a task of the given tier may preempt r. In a mesh that charges rent, a bronze run needs
@@ -80,42 +90,29 @@ func (r Run) lostWork(now record.Millis) record.Millis {
 // tier once the task has waited two minutes and all its eligible providers are full. Each waiting task displaces at
 // most one run, and none if a suitable run is already being preempted. Victims come from the lowest tier first.
 // Within a tier, runs with a snapshot go first, and then the most recently started ones.
-//
-// In a team, a task may also preempt a member that exceeds its fair share, and never a run on its tenant's own node.
 func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p record.Params) (victims []Run) {
 	var slots, bronze uint32
 	for _, c := range all {
 		slots += c.Advert.Slots
 	}
-	held := map[record.NodeID]int{}
 	for _, r := range runs {
-		if r.Leaving {
-			continue
-		}
-		held[r.Tenant]++
-		if r.Tier == record.Bronze {
+		if !r.Leaving && r.Tier == record.Bronze {
 			bronze++
 		}
 	}
 	runs = inPreemptionOrder(now, runs)
 	for _, t := range waiting {
-		if !t.mayPreempt(now, p) {
+		if !t.mayPreempt(now) {
 			continue
 		}
 		i := findRoom(runs, fullDevices(now, t, all, p), func(r Run) bool {
-			outranked := r.preemptibleBy(t.Terms.Tier, now, p) && (r.Tier != record.Bronze || bronze > slots/bronzeShare)
-			if p.Team {
-				return !r.ByOwner && (outranked || r.exceedsFairShare(&t, held, now))
-			}
-			return outranked
+			return r.preemptibleBy(t.Terms.Tier, now, p) && (r.Tier != record.Bronze || bronze > slots/bronzeShare)
 		})
 		if i < 0 {
 			continue
 		}
-		held[t.Tenant]++
 		if r := runs[i]; !r.Leaving {
 			victims = append(victims, r)
-			held[r.Tenant]--
 			if r.Tier == record.Bronze {
 				bronze--
 			}
@@ -126,8 +123,8 @@ func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p r
 }
 
 // mayPreempt reports whether t has waited for long enough, and could outrank any run.
-func (t *Task) mayPreempt(now record.Millis, p record.Params) bool {
-	return (t.Terms.Tier > record.Bronze || p.Team) && now-t.Since >= preemptAfter
+func (t *Task) mayPreempt(now record.Millis) bool {
+	return t.Terms.Tier > record.Bronze && now-t.Since >= preemptAfter
 }
 
 // inPreemptionOrder returns a copy of runs in which those that should be preempted first come first.
@@ -163,26 +160,31 @@ func fullDevices(now record.Millis, t Task, all []Candidate, p record.Params) ma
 	return nodes
 }
 
-// Preempt applies the package-level Preempt function to the longest-waiting tasks in the book. In a team, it first
-// makes room for the tasks that wait for their tenants' own nodes.
-func (b *Book) Preempt(now record.Millis, runs []Run) (victims []Run) {
-	if len(b.ownerWaits) > 0 {
-		victims, runs = b.preemptForOwners(now, runs)
+// Preempt applies the package-level Preempt function to the longest-waiting tasks in the book. A team has its own
+// rules, in which tiers play no part. Equal arguments to equal books give equal results.
+func (b *Book) Preempt(now record.Millis, runs []Run) []Run {
+	if b.params.Team {
+		return b.preemptInTeam(now, runs)
 	}
 	var late []Task
 	for _, q := range b.order(now) {
 		for _, t := range q.tasks {
-			if !t.mayPreempt(now, b.params) || len(late) == maxPreemptors {
+			if !t.mayPreempt(now) || len(late) == maxPreemptors {
 				break // tasks are sorted by Since, so the rest do not qualify either
 			}
-			late = append(late, *t)
-			for id := range q.declined {
-				late[len(late)-1].Avoid = append(slices.Clip(late[len(late)-1].Avoid), id)
-			}
+			late = append(late, q.avoidingDeclined(*t))
 		}
 	}
 	if len(late) == 0 {
-		return victims
+		return nil
 	}
-	return append(victims, Preempt(now, late, runs, b.candidates(now), b.params)...)
+	return Preempt(now, late, runs, b.candidates(now), b.params)
+}
+
+// avoidingDeclined returns a task that avoids the nodes which have declined its job.
+func (q *queue) avoidingDeclined(t Task) Task {
+	for id := range q.declined {
+		t.Avoid = append(slices.Clip(t.Avoid), id)
+	}
+	return t
 }

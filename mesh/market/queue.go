@@ -42,7 +42,8 @@ type queue struct {
 	refusal      Refusal // the reason given by the node that declined last
 	enqueuedAt   record.Millis
 	lastStep     uint64 // value of stepSeq when the job was last served; the least recently served job wins ties
-	rankInTenant int    // the tenant's slots, plus the rank among its jobs in this tier; set by Book.order
+	share        *share // the tenant's; set by Book.order
+	rankInTenant int64  // the tenant's load, plus a slot for each of its jobs that go before; set by Book.order
 	ratio        uint64 // response ratio; set by Book.order
 }
 
@@ -103,6 +104,8 @@ func (b *Book) DeclineWith(job record.Ref, id record.NodeID, r Refusal) {
 // Higher tiers are served first. Within a tier, tenants get max-min fair shares: each free slot goes to the tenant
 // that holds the fewest, and among equals to the least recently served. Each tenant's slots go round-robin to its jobs,
 // starting with the highest response ratio. A tenant therefore cannot starve others with many, large or long jobs.
+//
+// In a team, recent use also counts, and a tier orders only the jobs of one member.
 func (b *Book) Next(now record.Millis) []Step {
 	b.detectSuspend(now)
 	for p, h := range b.holds {
@@ -125,7 +128,8 @@ func (b *Book) Next(now record.Millis) []Step {
 		// Each job that was selected earlier in this loop will get at least one slot. If they could use up all free
 		// slots, this job must wait for a later call.
 		full := len(asking) >= slots
-		if now <= q.terms.Expires && b.mustWait(now, q, all, full) {
+		isAtLimit := !q.share.hasRoom(q.terms.Needs.DeviceCount())
+		if now <= q.terms.Expires && (isAtLimit || b.mustWait(now, q, all, full)) {
 			continue
 		}
 		n, err := b.match(now, q, all)
@@ -137,7 +141,7 @@ func (b *Book) Next(now record.Millis) []Step {
 		}
 	}
 	for len(asking) > 0 {
-		tier := slices.IndexFunc(asking, func(w *allocation) bool { return w.terms.Tier != asking[0].terms.Tier })
+		tier := slices.IndexFunc(asking, func(w *allocation) bool { return b.class(w.queue) != b.class(asking[0].queue) })
 		if tier < 0 {
 			tier = len(asking)
 		}
@@ -167,35 +171,48 @@ func (b *Book) order(now record.Millis) []*queue {
 			cmp.Compare(x.tasks[0].Since, y.tasks[0].Since), bytes.Compare(x.job[:], y.job[:]))
 	})
 	type lane struct {
-		tenant record.NodeID
-		tier   record.Tier
+		tenant *share
+		class  record.Tier
 	}
-	jobs := map[lane]int{}
-	b.countSlots(qs)
+	jobs := map[lane]int64{}
+	b.shares = b.countShares(now, qs)
 	for _, q := range qs {
-		l := lane{q.tenant, q.terms.Tier}
-		q.rankInTenant = b.slotsHeld[q.tenant] + jobs[l]
+		q.share = b.shares.of(q.tenant)
+		l := lane{q.share, b.class(q)}
+		q.rankInTenant = q.share.load + jobs[l]*slotLoad
 		jobs[l]++
 	}
 	slices.SortStableFunc(qs, func(x, y *queue) int {
-		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(x.rankInTenant, y.rankInTenant),
+		return cmp.Or(cmp.Compare(b.class(y), b.class(x)), cmp.Compare(x.rankInTenant, y.rankInTenant),
 			cmp.Compare(b.lastServed[x.tenant], b.lastServed[y.tenant]))
 	})
 	return qs
 }
 
-// countSlots counts the leases and holds of each tenant. It skips the count if the queues have only one tenant.
-func (b *Book) countSlots(qs []*queue) {
-	clear(b.slotsHeld)
+// class returns the tier by which a job competes with other tenants. In a team, all jobs have the same.
+func (b *Book) class(q *queue) record.Tier {
+	if b.params.Team {
+		return record.Bronze
+	}
+	return q.terms.Tier
+}
+
+// countShares returns the tenants' shares. Outside a team, it skips the count if the queues have only one tenant.
+func (b *Book) countShares(now record.Millis, qs []*queue) *shareTable {
+	if b.params.Team && len(qs) > 0 {
+		return b.teamShares(now)
+	}
+	t := newShareTable(keysAsMembers{})
 	if !slices.ContainsFunc(qs, func(q *queue) bool { return q.tenant != qs[0].tenant }) {
-		return
+		return t
 	}
 	for _, l := range b.leases {
-		b.slotsHeld[l.tenant]++
+		t.of(l.tenant).take(1, true)
 	}
 	for _, h := range b.holds {
-		b.slotsHeld[h.tenant]++
+		t.of(h.tenant).take(1, true)
 	}
+	return t
 }
 
 // responseRatio returns how long the job has waited, divided by the amount of work it has queued. Serving the highest
@@ -315,32 +332,32 @@ func (n *census) freeSlots() (sum int) {
 	return sum
 }
 
-// allocateSlots distributes the free slots among the jobs of one tier, by progressive filling: the tenants that hold
-// the fewest get one more each. Each slot is set aside for its job until the auction ends.
+// allocateSlots distributes the free slots among the jobs of one class, by progressive filling: the tenants with the
+// lowest load get one more each. Each slot is set aside for its job until the auction ends.
 func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
 	var tenants [][]*allocation // for each tenant, the jobs that can use more slots, in the order they will be served
-	of := map[record.NodeID]int{}
+	of := map[*share]int{}
 	for _, w := range ws {
-		i, known := of[w.tenant]
+		i, known := of[w.share]
 		if !known {
 			i = len(tenants)
-			of[w.tenant], tenants = i, append(tenants, nil)
+			of[w.share], tenants = i, append(tenants, nil)
 		}
 		tenants[i] = append(tenants[i], w)
 	}
-	heldBy := func(jobs []*allocation) int { return b.slotsHeld[jobs[0].tenant] }
+	loadOf := func(jobs []*allocation) int64 { return jobs[0].share.load }
 	for len(tenants) > 0 {
-		fewest := heldBy(slices.MinFunc(tenants, func(x, y []*allocation) int { return heldBy(x) - heldBy(y) }))
+		lowest := loadOf(slices.MinFunc(tenants, func(x, y []*allocation) int { return cmp.Compare(loadOf(x), loadOf(y)) }))
 		for i, jobs := range tenants {
-			if heldBy(jobs) > fewest {
+			if loadOf(jobs) > lowest {
 				continue
 			}
 			for len(jobs) > 0 && !b.grant(now, jobs[0]) {
 				jobs = jobs[1:]
 			}
 			if len(jobs) > 0 {
-				b.slotsHeld[jobs[0].tenant]++
-				jobs = append(jobs[1:], jobs[0])
+				jobs[0].share.take(b.slotsCounted(jobs[0].queue), true)
+				rotateTier(jobs)
 			}
 			tenants[i] = jobs
 		}
@@ -348,9 +365,25 @@ func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
 	}
 }
 
-// The grant method sets aside one more slot for the job. It returns false if no eligible node has a free slot.
+// slotsCounted returns by how much a task of the job adds to its tenant's share.
+func (b *Book) slotsCounted(q *queue) int {
+	if b.params.Team {
+		return q.terms.Needs.DeviceCount()
+	}
+	return 1
+}
+
+// rotateTier moves the first job behind the others of its tier, so that those take turns.
+func rotateTier(jobs []*allocation) {
+	for i := 1; i < len(jobs) && jobs[i].terms.Tier == jobs[i-1].terms.Tier; i++ {
+		jobs[i-1], jobs[i] = jobs[i], jobs[i-1]
+	}
+}
+
+// The grant method sets aside one more slot for the job. It returns false if no eligible node has a free slot, or
+// the tenant has reached its limit.
 func (b *Book) grant(now record.Millis, w *allocation) bool {
-	if w.got == len(w.group) {
+	if w.got == len(w.group) || !w.share.hasRoom(w.terms.Needs.DeviceCount()) {
 		return false
 	}
 	for w.at < len(w.fits) && !b.hasSlot(now, w.fits[w.at].Candidate) {

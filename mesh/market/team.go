@@ -9,12 +9,9 @@ import (
 )
 
 // In a team every score is zero, and nobody pays to be served first. This file holds what takes the place of prices
-// there: the order of equal bids, and two more reasons to preempt a run.
+// there: the order of equal bids, and the turn of a pool.
 
 const (
-	// ownerPatience is how long a task waits for its tenant's own node before it preempts another member's run there,
-	// in ms. A node that is not full may refuse briefly, and this wait outlasts such refusals.
-	ownerPatience = 3_000
 	// rttPerDelay is the round trip, in ms, that counts as much as a halving of speed, for a job that prefers nearby
 	// nodes.
 	rttPerDelay = 10
@@ -53,53 +50,18 @@ func (a *auction) setDelays() {
 	}
 }
 
-// An ownerWait describes the tasks of one job that wait for nodes which their tenant owns.
-type ownerWait struct {
-	tasks   int
-	devices map[record.NodeID]record.DeviceSet
-	until   record.Millis
-}
-
-// noteOwnerWait records the tasks for which none of their tenant's own devices has room.
-func (b *Book) noteOwnerWait(now record.Millis, job record.Ref, tasks []Task, held []Candidate) {
-	if !b.params.Team || len(tasks) == 0 || len(held) == 0 || now-tasks[0].Since < ownerPatience {
-		delete(b.ownerWaits, job)
-		return
+// withinShare returns the devices that a team's pool may take. A pool does not pass through the queue, so it must leave
+// alone those for which a member with a lower load waits.
+func (b *Book) withinShare(now record.Millis, pool []Task, fits []fit) []fit {
+	own := b.teamShares(now).of(pool[0].Tenant)
+	if !own.hasRoom(len(pool) * pool[0].Terms.Needs.DeviceCount()) {
+		return nil
 	}
-	w := ownerWait{tasks: len(tasks), devices: map[record.NodeID]record.DeviceSet{}, until: now + claimHold}
-	for _, c := range held {
-		w.devices[c.ID] |= c.devices()
-	}
-	b.ownerWaits[job] = w
-}
-
-// preemptForOwners selects another member's run to preempt for each task that waits for its tenant's own nodes. It
-// returns the victims, and the remaining runs, whose slots no owner is waiting for. A run is spared only if its job has
-// reached its limit on preemptions.
-func (b *Book) preemptForOwners(now record.Millis, runs []Run) (victims, rest []Run) {
-	rest = inPreemptionOrder(now, runs)
-	for job, w := range b.ownerWaits {
-		if w.until <= now {
-			delete(b.ownerWaits, job)
-			continue
-		}
-		for range w.tasks {
-			i := findRoom(rest, w.devices, func(r Run) bool { return !r.ByOwner && r.Preempted < r.Most })
-			if i < 0 {
-				break
-			}
-			if !rest[i].Leaving {
-				victims = append(victims, rest[i])
-			}
-			rest = slices.Delete(rest, i, i+1)
-		}
-	}
-	return victims, rest
-}
-
-// exceedsFairShare reports whether the run r should give its slot to the task t of the same tier, given how many slots
-// each tenant holds. Afterwards r's tenant must still have at least as many as t's, so that the two never preempt each
-// other back and forth. Only a run with a snapshot qualifies, because it loses no work.
-func (r Run) exceedsFairShare(t *Task, slots map[record.NodeID]int, now record.Millis) bool {
-	return r.Tier == t.Terms.Tier && slots[r.Tenant] > slots[t.Tenant]+1 && r.Saved && r.isPreemptible(now)
+	waiting := b.order(now)
+	return slices.DeleteFunc(slices.Clone(fits), func(f fit) bool {
+		return slices.ContainsFunc(waiting, func(q *queue) bool {
+			return q.share.load < own.load && q.share.hasRoom(1) && !q.declined[f.ID] &&
+				q.terms.Needs.DeviceCount() == 1 && misfits(q.tasks[0], f.Candidate, now, b.params) == 0
+		})
+	})
 }

@@ -36,7 +36,7 @@ func BenchmarkSubmit(b *testing.B) {
 }
 
 // BenchmarkSeparateProvider is like BenchmarkSubmit, but with the parameters of a new mesh and a provider on a second
-// node. A gateway never checks its own node, so only this benchmark includes the draws and the sampled checks.
+// node. A market's gateway never checks its own node, so only this benchmark includes the sampled checks.
 func BenchmarkSeparateProvider(b *testing.B) {
 	for name, workers := range map[string]int{"concurrency=1": 1, "concurrency=16": 16} {
 		b.Run(name, func(b *testing.B) {

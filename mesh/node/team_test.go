@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -78,9 +79,8 @@ func TestTeamsOwnerComesFirst(t *testing.T) {
 		node := seller(0, 0)
 		node.Config.SaveEvery = time.Second
 		m, owners := newTeam(t, node)
-		colleague, long := joinTeam(t, m), steps(0)
-		long.Module = meshtest.Guest{Steps: 600, Pause: time.Second, Spin: 1000, Saves: true}.Wasm()
-		long.Shards, long.Tier, long.Retries, long.Preemptions = 2, record.Gold, 0, 1
+		colleague, long := joinTeam(t, m), longSaving()
+		long.Shards, long.Tier, long.Retries, long.Preemptions = 2, record.Gold, 0, 0
 		theirs := submit(t, colleague, long)
 		time.Sleep(time.Minute)
 
@@ -121,5 +121,123 @@ func TestTeamHasNoProbationButFindsAFaultyDevice(t *testing.T) {
 			t.Errorf("printed %.4x after the checks %+v", printed, checks)
 		}
 		m.Verify()
+	})
+}
+
+func longSaving() client.Request {
+	r := steps(0)
+	r.Module = meshtest.Guest{Steps: 600, Pause: time.Second, Spin: 1000, Saves: true}.Wasm()
+	return r
+}
+
+func queueOf(t *testing.T, c *client.Client) []wire.QueuedJob {
+	t.Helper()
+	q, err := c.Queue(t.Context())
+	must(t, err)
+	return q.Jobs
+}
+
+func TestOperatorEndsAColleaguesJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, owners := newTeam(t, seller(0, 0))
+		operator, member := m.Client(m.Tenant), joinTeam(t, m)
+		for _, stop := range []bool{false, true} {
+			job := submit(t, member, longSaving())
+			time.Sleep(10 * time.Second)
+			queue := queueOf(t, owners[0])
+			if len(queue) != 1 || queue[0].Member != member.ID() || queue[0].State != "running" || len(queue[0].Devices) != 1 {
+				t.Fatalf("the queue is %+v", queue)
+			}
+			if err := owners[0].EndJob(t.Context(), queue[0], stop, "mine"); !wire.Is(err, wire.Denied) {
+				t.Errorf("a member ends the job: got %v, want Denied", err)
+			}
+			must(t, operator.EndJob(t.Context(), queue[0], stop, "forgotten"))
+			until(t, member, job, wire.Ended)
+			m.Gate.Stop()
+			m.Gate.Start()
+			time.Sleep(30 * time.Second)
+			if info := jobInfo(t, member, job); info.Stopped() != stop || !strings.HasSuffix(info.OperatorNote(), "forgotten") {
+				t.Errorf("the job is %+v, with the error %v", info, info.Err)
+			}
+		}
+		m.Verify()
+	})
+}
+
+func TestOperatorLimitsDrainsAndRemoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := seller(0, 0)
+		node.Config.SaveEvery = 10 * time.Microsecond // The interval counts work, of which the guest does little.
+		m, _ := newTeam(t, node)
+		operator, member, r := m.Client(m.Tenant), joinTeam(t, m), longSaving()
+		r.Shards = 2
+		direct := func(d record.Directive, running uint32, why string) {
+			t.Helper()
+			must(t, operator.Direct(t.Context(), d))
+			time.Sleep(time.Minute)
+			if q := queueOf(t, operator); len(q) != 1 || q[0].Running != running || !strings.Contains(q[0].Why, why) {
+				t.Fatalf("after %v, the queue is %+v", d, q)
+			}
+		}
+		limit := record.Directive{Action: record.LimitSlots, Subject: member.ID(), Slots: 1}
+		must(t, operator.Direct(t.Context(), limit))
+		time.Sleep(time.Second)
+		submit(t, member, r)
+		direct(limit, 1, "limited the member to 1 slot")
+		direct(record.Directive{Action: record.LimitSlots, Subject: member.ID()}, 2, "")
+		direct(record.Directive{Action: record.DrainNode, Subject: node.Key.ID(), Reason: "new driver"}, 0, "new driver")
+		direct(record.Directive{Action: record.ResumeNode, Subject: node.Key.ID()}, 2, "")
+
+		removal := record.Directive{Action: record.RemoveMember, Subject: member.ID(), Reason: "left"}
+		must(t, operator.Direct(t.Context(), removal))
+		time.Sleep(time.Minute)
+		if q := queueOf(t, operator); len(q) > 0 {
+			t.Errorf("the removed member still has %+v", q)
+		}
+		if _, err := member.Queue(t.Context()); !wire.Is(err, wire.Denied) {
+			t.Errorf("the removed member reads the queue: got %v, want Denied", err)
+		}
+		m.Verify()
+	})
+}
+
+func TestTeamChecksTheGatewaysOwnDevice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := newTeam(t)
+		m.Gate.Stop()
+		m.Gate.Config.Provider, m.Gate.Config.Workers.Device = true, "cpu"
+		m.Gate.Start()
+		time.Sleep(time.Minute)
+		member := joinTeam(t, m)
+		r, _ := adding(1, 1, 0)
+		r.Shards = 100
+		if f := orFatal(member.Forecast(t.Context(), r))(t); f.Check != record.Unchecked {
+			t.Errorf("the only machine's quote promises the checks %v", f.Check)
+		}
+
+		other := cpuSeller(0, nil)
+		other.Key, other.Config.Provider, other.Config.Workers.Device = meshtest.NewKey(t), true, "cpu"
+		ownNode(t, joinTeam(t, m), other)
+		m.Add(other)
+		time.Sleep(time.Second)
+		if f := orFatal(member.Forecast(t.Context(), r))(t); f.Check != record.CheckSample {
+			t.Errorf("with a second machine, the quote has the checks %v: %s", f.Check, f.CheckNote)
+		}
+		for range 20 { // The gateway runs about a thousand of these tasks, which escape the sample with a chance of 2e-9.
+			job := submit(t, member, r)
+			until(t, member, job, wire.Ended)
+			for e, err := range member.Entries(t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeCheck}) {
+				must(t, err)
+				c := e.Value.Check
+				if c.Provider != m.Gate.Key.ID() {
+					continue
+				}
+				if c.Checker != other.Key.ID() || !c.Result.Accepts() {
+					t.Errorf("the check is %+v", c)
+				}
+				return
+			}
+		}
+		t.Error("no task was checked")
 	})
 }

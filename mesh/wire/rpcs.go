@@ -263,6 +263,14 @@ var (
 	Ping      = RPC[Echo, Echo]{"ping", Anyone | Outsider}
 )
 
+// Gateways serve these RPCs in a team.
+var (
+	// Queue lists the open jobs of all members that the gateway supervises.
+	Queue = RPC[Ack, QueuePage]{"queue", Anyone}
+	// EndJob cancels or stops any member's job. The caller must be an operator, and have signed a Cancel with a reason.
+	EndJob = RPC[FinishRequest, Ack]{"end-job", Anyone}
+)
+
 // An Ack is an empty reply that indicates success.
 type Ack struct{}
 

@@ -27,8 +27,10 @@ func (t commands) jobCommand() *cli.Command {
 	return &cli.Command{Name: "job", Usage: "Inspect and manage your jobs", Subcommands: []*cli.Command{
 		{
 			Name: "list", Usage: "List your jobs, newest first",
-			Description: "meshctl job list\nmeshctl job list --label run=7 -o name\nmeshctl job list --limit 20 -o json",
+			Description: "meshctl job list\nmeshctl job list --label run=7 -o name\nmeshctl job list --limit 20 -o json\n" +
+				"meshctl job list --all",
 			Flags: []cli.Flag{
+				&cli.BoolFlag{Name: "all", Usage: "Show a team's queue instead: the running and waiting jobs of all members"},
 				&cli.UintFlag{Name: "limit", Value: 100, Usage: "List at most `N` jobs"},
 				&cli.StringSliceFlag{Name: "label", Usage: "List only jobs with the label `KEY=VALUE` (repeatable)"},
 			},
@@ -75,9 +77,9 @@ func (t commands) jobCommand() *cli.Command {
 		t.singleJobCommand("check",
 			"Have an ended job's results recomputed; you pay their price again only if they are right",
 			"meshctl job check j-5wq2k7rn\nmeshctl job check j-5wq2k7rn -o json", t.jobCheck),
-		t.singleJobCommand("stop", "End a job after its current step, and keep its outputs as of that step",
-			"meshctl job stop j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobStop),
-		t.jobCancelCommand(),
+		t.forOperators(t.singleJobCommand("stop", "End a job after its current step, and keep its outputs as of that step",
+			"meshctl job stop j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobStop)),
+		t.forOperators(t.jobCancelCommand()),
 		t.singleJobCommand("erase", "Delete an ended job's module, inputs and outputs from its gateways",
 			"meshctl job erase j-5wq2k7rn", t.jobErase),
 	}}
@@ -151,6 +153,8 @@ type jobView struct {
 	Served         *wire.Served      `json:"served,omitempty"`
 
 	NoRetention bool `json:"no_retention,omitempty"`
+	// Note says that a team's operator has cancelled or stopped the job, and why.
+	Note string `json:"operator_note,omitempty"`
 }
 
 // taskCounts holds the number of a job's tasks in each state.
@@ -168,6 +172,7 @@ func viewJob(ctx context.Context, cl *client.Client, i wire.JobInfo) jobView {
 		MaxTotal: i.Terms.MaxTotal + i.Added,
 		MaxPrice: i.Terms.MaxPrice, MaxPreemptions: i.Terms.Preemptions, Tier: i.Terms.Tier, Needs: i.Terms.Needs,
 		Labels: i.Labels, Entry: i.Entry, Stopped: i.Stopped(), NoRetention: i.Terms.NoRetention}
+	v.Note = i.OperatorNote()
 	if v.Labels == nil {
 		v.Labels = map[string]string{}
 	}
@@ -200,6 +205,9 @@ var jobColumns = [...]term.Column[jobView]{
 }
 
 func (t commands) jobList(c *cli.Context) error {
+	if c.Bool("all") {
+		return t.listQueue(c)
+	}
 	q := wire.JobsRequest{Limit: uint32(min(c.Uint("limit"), 100_000))}
 	for _, s := range c.StringSlice("label") {
 		k, v, err := jobspec.Pair(s)
@@ -326,6 +334,9 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 			Head: col.Head, Wide: col.Wide && (col.Head != "error" || d.Error == ""), Money: col.Money,
 			Cell: func(d jobDetail) string { return col.Cell(d.jobView) },
 		})
+	}
+	if d.Note != d.Error {
+		cols = append(cols, term.Column[jobDetail]{Head: "note", Cell: func(d jobDetail) string { return d.Note }})
 	}
 	cols = append(cols, term.Column[jobDetail]{Head: "waits", Cell: func(d jobDetail) string { return d.WhyWaiting }})
 	cols = append(cols, term.Column[jobDetail]{Head: "path", Cell: func(d jobDetail) string {

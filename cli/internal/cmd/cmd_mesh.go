@@ -60,6 +60,7 @@ func (t commands) meshCommand() *cli.Command {
 		t.meshStatusCommand(),
 		t.gatewayCommand(),
 		t.mintCommand(),
+		t.memberCommand(),
 		t.operatorCommand(),
 		t.addressCommand(),
 		t.parametersCommand(),

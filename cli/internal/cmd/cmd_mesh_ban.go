@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -30,7 +31,8 @@ func (t commands) banCommand() *cli.Command {
 			{
 				Name: "add", Usage: "Ban a key's account or a module until a given time", ArgsUsage: "KEY|SHA256",
 				Flags: flags(&cli.StringFlag{
-					Name: "until", Usage: "`DATE` of the expiry in UTC, such as 2027-01-31 or 2027-01-31 18:00 (required)",
+					Name:  "until",
+					Usage: "`DATE` of the expiry in UTC, such as 2027-01-31 or 2027-01-31 18:00 (default: in three years)",
 				}),
 				Description: "meshctl mesh ban add KEY --reason spam --until 2027-01-31 --approve\n" +
 					"meshctl mesh ban add SHA256 --reason miner --until 2027-01-31 --approval-out approval",
@@ -57,6 +59,10 @@ func badBan(c *cli.Context, format string, args ...any) error {
 }
 
 func (t commands) addBan(c *cli.Context, args []string) error {
+	if !c.IsSet("until") { // The expiry is a whole day, so that keepers who approve on one day approve the same entry.
+		const day = 24 * time.Hour
+		return t.postBan(c, args[0], record.At(time.Now().Truncate(day).Add((account.MaxBanDays-1)*day)))
+	}
 	until, err := humanize.ParseDate(c.String("until"))
 	if err != nil {
 		return badBan(c, "--until: %v", err)
@@ -88,12 +94,37 @@ func (t commands) postBan(c *cli.Context, subject string, until record.Millis) e
 			}
 			b.N += e.Value.Ban.N
 		}
-		return nil
+		if !cl.IsTeam() {
+			return nil
+		}
+		return cmp.Or(checkNoOperator(ctx, c, cl, b), approveAlone(c, cl.Mesh().Value))
 	})
-	if err != nil {
+	if err == nil {
+		err = t.ledger().Approved(c, record.Entry{Kind: record.TypeBan, Ban: &b}, nil)
+	}
+	if err != nil || !term.InTeam(c) || until == 0 || b.Key == (record.NodeID{}) || c.IsSet("approval-out") {
 		return err
 	}
-	return t.ledger().Approved(c, record.Entry{Kind: record.TypeBan, Ban: &b}, nil)
+	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+		banned, err := findSubject(ctx, cl, b.Key)
+		if err == nil {
+			_, err = t.closeInvitations(ctx, cl, banned)
+		}
+		return err
+	})
+}
+
+// checkNoOperator refuses the ban of a team's operator, which the ledger accepts below record.LevelOperators.
+func checkNoOperator(ctx context.Context, c *cli.Context, cl *client.Client, b record.Ban) error {
+	if b.Until == 0 {
+		return nil
+	}
+	operators, errOperators := operatorAccounts(ctx, cl)
+	accounts, err := cl.Accounts(ctx, b.Key)
+	if err = cmp.Or(errOperators, err); err != nil || !slices.Contains(operators, accounts[b.Key]) {
+		return err
+	}
+	return usageOf(c, "meshctl mesh operator list", "%s is an operator, and cannot be banned", b.Key.Short())
 }
 
 type banView struct {

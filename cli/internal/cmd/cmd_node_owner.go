@@ -35,13 +35,20 @@ func (t commands) ownerCommands() []*cli.Command {
 		{"drain", "Let running tasks finish and accept no new ones", policy.Drain},
 		{"resume", "Accept tasks again after a pause or drain", policy.Sell},
 	} {
-		all = append(all, &cli.Command{Name: w.name, Usage: w.usage,
+		command := &cli.Command{Name: w.name, Usage: w.usage,
 			Description: fmt.Sprintf("meshctl node %s\nmeshctl node %[1]s -o json", w.name),
 			Action: term.NoOperands(func(c *cli.Context) error {
 				return t.sendOwnerCommand(c, w.wish)
-			})})
+			})}
+		switch w.wish {
+		case policy.Drain:
+			t.acceptNodeOperand(command, record.DrainNode, "drained")
+		case policy.Sell:
+			t.acceptNodeOperand(command, record.ResumeNode, "resumed")
+		}
+		all = append(all, command)
 	}
-	return all
+	return append(all, t.retireCommand())
 }
 
 // pauseFile returns the file that exists while the owner has paused the node of a home.

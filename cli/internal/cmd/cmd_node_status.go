@@ -42,6 +42,8 @@ type nodeView struct {
 	Devices []wire.Device `json:"devices,omitempty"`
 	// Problems lists what is wrong with the local node now.
 	Problems []wire.Problem `json:"problems,omitempty"`
+	// Directive says that a team's operator has drained or retired the local node, and why.
+	Directive string `json:"directive,omitempty"`
 	// Resources is the local provider's use of the disk, the network and the CPU.
 	Resources *wire.ResourcesReply `json:"resources,omitempty"`
 	// Tasks lists the tasks that run on the local provider.
@@ -132,6 +134,7 @@ func statusOf(
 		v.Names, v.reserve = localnode.Names(ctx, cl, ids...), localnode.ReservePrice(ctx, cl)
 		if joined {
 			v.readDraws(ctx, cl, u.Home)
+			v.Directive = directiveOn(ctx, cl, u.Home)
 		}
 		return nil
 	}
@@ -226,6 +229,9 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 	}
 	term.SetNamer(c, func([]record.NodeID) map[record.NodeID]string { return v.Names })
 	err := term.Show(t.Terminal, c, v, localNodeColumns())
+	if v.Directive != "" {
+		fmt.Fprintln(t.Out, term.Clean(v.Directive))
+	}
 	for _, p := range v.Problems {
 		fmt.Fprintf(t.Out, "problem: %s\n", term.Clean(p.Detail))
 	}

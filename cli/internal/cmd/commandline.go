@@ -190,8 +190,8 @@ func findInGroups(groups []*cli.Command, name string) string {
 // The destructive list names the commands and flags that delete data, stop work, move credits or cannot be undone.
 var destructive = []string{
 	"accuse", "cancel", "challenge", "confirm", "delete-files", "deposit", "disown", "drain", "force", "pause",
-	"remove", "replace", "resolve", "restore", "revoke", "reward", "rm", "rotate", "stake", "top-up", "transfer",
-	"uninstall", "unstake", "veto", "withdraw",
+	"remove", "replace", "resolve", "restore", "retire", "revoke", "reward", "rm", "rotate", "stake", "top-up",
+	"transfer", "uninstall", "unstake", "veto", "withdraw",
 }
 
 // The suggest function returns the command or flag name that a mistyped word probably meant, or "". It never suggests

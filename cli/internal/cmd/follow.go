@@ -240,6 +240,9 @@ func (f *follower) handle(e wire.JobEvent) error {
 		f.say(name, fmt.Sprintf("the result from %s failed its check; running the task again", e.Node.Short()))
 	case wire.Ended:
 		f.end = e
+		if info := (wire.JobInfo{Reason: e.Reason, Err: e.Err}); info.Stopped() && info.OperatorNote() != "" {
+			f.say("stopped", term.Clean(info.OperatorNote()))
+		}
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func (o outcome) state() string {
 // failure returns the error that the command exits with, or nil if the job succeeded.
 func (o outcome) failure() error {
 	id := o.info.Job.JobID()
-	if term.IsRefuted(o.info) { // That is why its task was cancelled.
+	if term.IsRefuted(o.info) || o.info.OperatorNote() != "" && !o.info.Stopped() { // That is why its task was cancelled.
 		return fmt.Errorf("%s: %w", id, o.info.Err)
 	}
 	for _, x := range o.tasks {

@@ -5,17 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"idlemesh/cli/internal/jobspec"
 	"idlemesh/cli/internal/localnode"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
 )
 
 // A View is the printed form of an invitation.
@@ -97,4 +101,31 @@ func List(ctx context.Context, cl *client.Client) (all []View, _ error) {
 		all = append(all, view(x.Terms.Key.ID(), x))
 	}
 	return all, err
+}
+
+// OpenTo returns the open invitations whose secrets a member knows, because it has used or created them. It also counts
+// the other open ones.
+func OpenTo(ctx context.Context, cl *client.Client, m members.Member) (known []record.NodeID, others int, _ error) {
+	authors := map[record.NodeID]record.NodeID{}
+	for e, err := range cl.Entries(ctx, wire.QueryRequest{Kind: record.TypeInvitation}) {
+		if err != nil {
+			return nil, 0, err
+		}
+		authors[e.Value.Invitation.Key.ID()] = e.By()
+	}
+	accounts, err := cl.Accounts(ctx, slices.Collect(maps.Values(authors))...)
+	if err != nil {
+		return nil, 0, err
+	}
+	all, err := List(ctx, cl)
+	for _, v := range all {
+		switch {
+		case v.State != "open":
+		case slices.Contains(m.Invitations, v.ID) || accounts[authors[v.ID]] == m.ID:
+			known = append(known, v.ID)
+		default:
+			others++
+		}
+	}
+	return known, others, err
 }

@@ -228,8 +228,9 @@ var Known = [...]option{
 	{Name: "timeout", Usage: "Stop a task that runs longer than `TIME` (default: 1h)", set: setTimeout},
 	{Name: "retries", Usage: "Retry a task up to `N` times if its node is lost (default: 3)", set: setRetries},
 	{
-		Name: "max-preemptions", Usage: "Let a higher tier preempt each task up to `N` times (default: 2)",
-		set: setPreemptions,
+		Name:  "max-preemptions",
+		Usage: "Let a higher tier preempt each task up to `N` times (default: 2); a team has no such limit",
+		set:   setPreemptions,
 	},
 	{
 		Name: "transcript", Usage: "Record inputs and device results for 'meshctl job replay'",

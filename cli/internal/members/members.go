@@ -35,6 +35,10 @@ type Member struct {
 	Name  string
 	Owner record.NodeID // zero unless the member is a node with an owner
 	Since record.Millis
+	// Invitations lists those that the member has used, and whose secrets it therefore knows.
+	Invitations []record.NodeID
+	// Restrictions holds an operator's directives. A node also counts as removed if its owner is.
+	account.Restrictions
 }
 
 // List returns everyone who has joined, taken a name, received a deposit or been given an owner, oldest first.
@@ -42,10 +46,14 @@ func List(ctx context.Context, l Ledger) ([]Member, error) {
 	return replay(ctx, l, record.TypeName, record.TypeJoin, record.TypeDeposit)
 }
 
-// replay returns the members that appear in the entries of the given kinds, or in those about keys and owners.
+// replay returns the members that appear in the entries of the given kinds, or in those about keys, owners and
+// directives.
 func replay(ctx context.Context, l Ledger, kinds ...record.EntryType) (all []Member, _ error) {
 	for kind := record.TypeRegister; kind <= record.TypeOwn; kind++ {
 		kinds = append(kinds, kind)
+	}
+	if isTeam(l) {
+		kinds = append(kinds, record.TypeDirective)
 	}
 	var entries []wire.OpenRow
 	for _, kind := range kinds {
@@ -67,7 +75,9 @@ func replay(ctx context.Context, l Ledger, kinds ...record.EntryType) (all []Mem
 		id := owners.Account(key)
 		if _, known := index[id]; !known {
 			index[id] = len(all)
-			all = append(all, Member{ID: id, Owner: owners.Of(key), Since: at})
+			m := Member{ID: id, Owner: owners.Of(key), Since: at, Restrictions: owners.Restrictions(key)}
+			m.Removed = m.Removed || owners.Restrictions(m.Owner).Removed
+			all = append(all, m)
 		}
 		return &all[index[id]]
 	}
@@ -76,7 +86,8 @@ func replay(ctx context.Context, l Ledger, kinds ...record.EntryType) (all []Mem
 		case v.Naming != nil && v.Naming.Validate() == nil:
 			member(e.By(), e.Time).Name = v.Naming.Name
 		case v.Join != nil:
-			member(e.By(), e.Time)
+			m := member(e.By(), e.Time)
+			m.Invitations = append(m.Invitations, v.Join.By())
 		case v.Deposit != nil:
 			member(v.Deposit.To, e.Time)
 		case v.Own != nil && v.Own.Node != nil:
@@ -85,6 +96,14 @@ func replay(ctx context.Context, l Ledger, kinds ...record.EntryType) (all []Mem
 		}
 	}
 	return all, nil
+}
+
+// isTeam reports whether a ledger says that it belongs to a team, so that it may have directives.
+func isTeam(l Ledger) bool {
+	described, ok := l.(interface {
+		Mesh() record.Signed[record.Mesh]
+	})
+	return ok && described.Mesh().Value.Params.Team
 }
 
 // A Kind chooses between an account and its own node, which get the same name when they join.
@@ -109,20 +128,25 @@ func WarnIfLikeID(t term.Terminal, name string) {
 	}
 }
 
-// Find returns the member with a name, ignoring case. It fails if several have it.
+// Find returns the member with a name, ignoring case. It fails if several have it. A member that was removed from a
+// team keeps its name only until another takes it.
 func Find(ctx context.Context, l Ledger, name string, want Kind) (id record.NodeID, found bool, _ error) {
 	if !IsName(name) {
 		return id, false, nil
 	}
 	all, err := replay(ctx, l, record.TypeName)
 	all = slices.DeleteFunc(all, func(m Member) bool { return !strings.EqualFold(m.Name, name) })
-	var ids []string
-	for _, m := range all {
-		if !slices.ContainsFunc(all, func(x Member) bool {
+	matches := slices.DeleteFunc(slices.Clone(all), func(m Member) bool {
+		return slices.ContainsFunc(all, func(x Member) bool {
 			return want == Node && x.Owner == m.ID || want == Account && x.ID == m.Owner
-		}) {
-			id, ids = m.ID, append(ids, m.ID.Short())
-		}
+		})
+	})
+	if slices.ContainsFunc(matches, func(m Member) bool { return !m.Removed }) {
+		matches = slices.DeleteFunc(matches, func(m Member) bool { return m.Removed })
+	}
+	var ids []string
+	for _, m := range matches {
+		id, ids = m.ID, append(ids, m.ID.Short())
 	}
 	if len(ids) > 1 {
 		return record.NodeID{}, false, &term.Refusal{Status: 5,

@@ -97,7 +97,9 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 	case b.Close != nil:
 		v.Job, v.Reason = &b.Close.Job, b.Close.Why.String()
 	case b.Cancel != nil:
-		v.Job = &b.Cancel.Value.Job
+		v.Job, v.Reason = &b.Cancel.Value.Job, operatorsReason(*b.Cancel)
+	case b.Directive != nil:
+		v.Reason = b.Directive.String()
 	case b.Booking != nil:
 		v.Reservation, v.Node, v.Amount = new(b.Booking.Node.Ref()), &b.Booking.Node.Value.Node,
 			b.Booking.Node.Value.Price
@@ -113,6 +115,14 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 		}
 	}
 	return v, nil
+}
+
+// operatorsReason says which operator has cancelled a job and why. It is empty if the tenant has cancelled it.
+func operatorsReason(c record.Signed[record.Cancel]) string {
+	if c.Value.Reason == "" {
+		return ""
+	}
+	return fmt.Sprintf("by operator %s: %s", c.By().Short(), c.Value.Reason)
 }
 
 // fillMoney fills in v if e moves an account's own credits. It returns false for any other kind of entry.

@@ -47,7 +47,7 @@ func TypeNote(kind record.EntryType) string {
 func KindsInTeam() (names []string) {
 	for _, kind := range []record.EntryType{
 		record.TypeJob, record.TypeLease, record.TypeSettle, record.TypeCut, record.TypeCheck, record.TypeAttest,
-		record.TypeInvitation,
+		record.TypeInvitation, record.TypeCancel, record.TypeDirective,
 	} {
 		names = append(names, kind.String())
 	}

@@ -18,6 +18,9 @@ type Tables struct {
 
 const leaseIndex = "leases.index"
 
+// usageRow takes the place of the module's hash in those rows of the run history that hold a tenant's use of a team.
+var usageRow = record.Ref{'u', 's', 'a', 'g', 'e'}
+
 // Err returns an error once the disk has failed to return a part of the service's tables.
 func (f *Service) Err() error { return f.currentBadges().Err() }
 
@@ -44,6 +47,12 @@ func (f *Service) Pack() (t Tables, ok bool) {
 		t.RunHistory.PutID(p.module)
 		t.RunHistory.PutUint(uint64(h.Took))
 		t.RunHistory.PutUint(uint64(h.Speed))
+	}
+	for tenant, u := range f.book.Usage() {
+		t.RunHistory.PutID(tenant)
+		t.RunHistory.PutID(usageRow)
+		t.RunHistory.PutUint(uint64(u.Time))
+		t.RunHistory.PutUint(uint64(u.At))
 	}
 	var err error
 	t.Badges, t.Leases, err = f.badges.Snapshot()
@@ -72,9 +81,15 @@ func (f *Service) Unpack(t Tables, entries uint64, replay func()) error {
 		})
 	}
 	f.verdicts, f.leaseTime, f.entries = nil, record.Millis(t.RunHistory.Uint()), entries
+	usage := map[record.NodeID]market.Usage{}
 	for r := &t.RunHistory; len(*r) > 0; {
 		p := program{tenant: r.ID(), module: r.ID()}
+		if p.module == usageRow {
+			usage[p.tenant] = market.Usage{Time: record.Millis(r.Uint()), At: record.Millis(r.Uint())}
+			continue
+		}
 		f.runHistory[p] = market.RunHistory{Took: record.Millis(r.Uint()), Speed: uint32(r.Uint())}
 	}
+	f.book.SetUsage(usage)
 	return nil
 }

@@ -106,6 +106,7 @@ func New(e *env.Env, c Config) *Service {
 		badges:       badge.NewOnDisk(e.MeshFile, e.Path(leaseIndex)),
 		subjects:     map[record.NodeID]*subject{},
 	}
+	book.SetRoster(roster{&f.owners})
 	view := bookView{f}
 	f.quotes = &quoter{
 		env: e, book: view, rtts: c.RTTs, graceUntil: e.Now() + record.Span(c.Patience), offered: make(chan struct{}),
@@ -155,7 +156,7 @@ func (f *Service) Apply(e follower.Entry) {
 	}
 }
 
-// applyToBook follows node ownership, bans and the verdicts of disputes.
+// applyToBook follows node ownership, bans, directives and the verdicts of disputes.
 func (f *Service) applyToBook(e follower.Entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -163,7 +164,7 @@ func (f *Service) applyToBook(e follower.Entry) {
 	case f.owners.Apply(e.By, e.Time, e.Entry):
 		f.entries = e.Index + 1
 		for id := range f.offers {
-			f.book.SetOwner(id, f.owners.Of(id))
+			f.describeLocked(id)
 		}
 	case e.Resolve != nil && e.Resolve.Verdict == record.Upheld:
 		f.verdicts, f.entries = append(f.verdicts, e), e.Index+1

@@ -40,6 +40,9 @@ func (f *Service) LeaseEnded(tenant record.NodeID, begin, end follower.Entry) {
 	defer f.mu.Unlock()
 	f.observeLocked(begin)
 	f.observeLocked(end)
+	if begin.Lease != nil {
+		f.book.EndUse(end.Time, begin.Lease.Ref())
+	}
 	if end.Settle == nil || end.Settle.Receipt.Value.End == record.Saved {
 		return
 	}

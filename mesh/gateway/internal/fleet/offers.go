@@ -101,7 +101,7 @@ func (f *Service) acceptAdvert(q wire.FeatureAdvert, from net.Addr, forward bool
 		f.offers[id] = o
 		f.book.SetFeatures(id, q.Features)
 		f.quotes.noteOffer()
-		f.book.SetOwner(id, f.owners.Of(id))
+		f.describeLocked(id)
 		f.book.SetRTT(id, f.rtts.To(id))
 		f.weighLocked(id, f.env.Now())
 	}

@@ -34,7 +34,7 @@ func (f *Service) Preempt(runs []market.Run) (notices []Notice) {
 		runs = b.Preempt(f.env.Now(), runs)
 	})
 	for _, r := range runs {
-		notices = append(notices, Notice{r.Lease, r.Notice()})
+		notices = append(notices, Notice{r.Lease, r.NoticeIn(f.env.Params())})
 	}
 	return notices
 }

@@ -31,7 +31,7 @@ type checkCase struct {
 	isLoaded       bool
 	onlyOwnWork    bool                   // the work of earlier leases is known to be wrong, and is not repeated
 	isLong         bool                   // the gateway has not finished the task within briefCheck
-	needsChecker   bool                   // the gateway has failed to recompute the task in an earlier round
+	needsChecker   bool                   // the gateway has failed to recompute the task, or has run it itself
 	triedWhole     bool                   // the gateway has run the task at length without its provider's states
 	exceedsGateway bool                   // a run of another lease's work has timed out on the gateway's CPU
 	tooSmall       map[device]bool        // checkers that have lacked the memory or the time
@@ -69,7 +69,10 @@ func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 func (v *Service) newCheckCase(p *pendingCase) *checkCase {
 	r := p.Receipt.Value
 	entry := record.Check{Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(), Recheck: p.recheck, Order: p.order}
-	return &checkCase{pendingCase: p, entry: entry, offered: map[uint64]record.Blob{}, tooSmall: map[device]bool{}}
+	return &checkCase{
+		pendingCase: p, entry: entry, offered: map[uint64]record.Blob{}, tooSmall: map[device]bool{},
+		needsChecker: v.isOwnResultInTeam(p),
+	}
 }
 
 // buildsOnRefutedWork reports whether a task's result descends from a lease that another check has rejected by now.
@@ -145,6 +148,10 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 		case stepAskChecker:
 			c.opinions = append(c.opinions, v.askChecker(ctx, c))
 		case stepRecompute:
+			if v.awaitsOtherMachine(c) {
+				c.verdict = skip(check.Overloaded, "the other machines are busy").Verdict
+				return nil
+			}
 			c.own = v.recomputeHere(ctx, c)
 			if errors.Is(c.own.err, errWithdrawn) {
 				return errWithdrawn

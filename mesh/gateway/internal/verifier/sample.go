@@ -50,7 +50,7 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 		return false, nil
 	case mode == record.CheckAll:
 	// A node that checked itself would prove nothing.
-	case provider == v.env.ID || v.runner == nil || claimsNoWork(r):
+	case provider == v.env.ID && !v.hasOtherMachine(t.Job) || v.runner == nil || claimsNoWork(r):
 		return false, nil
 	case inDoubt || v.isAlwaysDrawn(t, m):
 	default:
