@@ -157,6 +157,20 @@ func (w *Workspace) Inspect(id uint64, f func(Held) error) error {
 	})
 }
 
+// A Coded is a range of a tensor's elements as one byte each, with the tables that give their values.
+type Coded = machine.Coded
+
+// Expand overwrites a range of a float32 tensor on the device with the elements that some codes stand for.
+func (w *Workspace) Expand(id uint64, c Coded) error {
+	return abort.Catch(func() {
+		t := w.find(id)
+		if t.IsFrozen() || t.Host != nil || t.Type != Float32 || c.Count > t.Len()-c.First {
+			abort.Errorf("tensor %d is frozen, or has no room for %d floats from element %d", id, c.Count, c.First)
+		}
+		w.store.Expand(t.Resident, c)
+	})
+}
+
 // Free removes a tensor, if there is one with that ID.
 func (w *Workspace) Free(id uint64) {
 	if t, ok := w.tensors.remove(id); ok {

@@ -32,6 +32,14 @@ const (
 	CommandRead
 	CommandFree
 	CommandDiscard
+	CommandExpand
+)
+
+const (
+	// PaletteSize is the number of elements in each table of CommandExpand.
+	PaletteSize = 256
+	// MinPlane is the fewest consecutive elements that share one of those tables. Each such plane takes a kernel call.
+	MinPlane = 256
 )
 
 // These are the values of ReplyTrailer.Status.

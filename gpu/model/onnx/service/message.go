@@ -34,12 +34,14 @@ type command struct {
 	operation uint64
 	id        uint64 // of a graph or a tensor
 	flag      bool   // a load is frozen, or a new tensor is zeroed
-	text      []byte // a model, or the name of a weight
+	text      []byte // a model, the name of a weight, or the tables of codes
 
 	elementType onnx.DataType
 	shape       []int
 	first       int   // the element at which a read or a write starts
 	from, size  int64 // the bytes of a write in the message
+
+	codes, plane int // the number of codes to expand, and how many in a row share a table
 
 	inputs  []onnx.Argument
 	tensors []uint64 // the outputs of a run, or the tensors to free
@@ -49,7 +51,8 @@ type command struct {
 // commands, because they are the same in any two processes that run one script.
 func (c *command) changesTensors() bool {
 	switch c.operation {
-	case contract.CommandLoad, contract.CommandCreate, contract.CommandWrite, contract.CommandRun:
+	case contract.CommandLoad, contract.CommandCreate, contract.CommandWrite, contract.CommandExpand,
+		contract.CommandRun:
 		return true
 	}
 	return false
@@ -121,6 +124,8 @@ func (p *parser) command() command {
 		c.elementType, c.shape = p.form()
 	case contract.CommandWrite:
 		p.write(&c)
+	case contract.CommandExpand:
+		p.expand(&c)
 	case contract.CommandRun:
 		p.run(&c)
 	case contract.CommandRead:
@@ -140,6 +145,20 @@ func (p *parser) write(c *command) {
 	c.first = p.number(math.MaxInt32)
 	c.from = p.data
 	c.size = int64(p.number(uint64(p.size - p.data)))
+	p.data += c.size
+}
+
+func (p *parser) expand(c *command) {
+	c.id = p.word()
+	c.first = p.number(math.MaxInt32)
+	c.codes = p.number(math.MaxInt32)
+	c.plane = p.number(math.MaxInt32)
+	c.text = p.text()
+	c.from = p.data
+	c.size = (int64(c.codes) + 3) / 4 * 4
+	if c.size > p.size-p.data {
+		abort.Errorf("the message is truncated")
+	}
 	p.data += c.size
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/contract"
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 )
 
@@ -138,6 +139,10 @@ func (s *Service) execute(c *command, m Message, r *replyWriter) {
 		abort.On(w.Create(c.id, c.elementType, c.shape, c.flag))
 	case contract.CommandWrite:
 		s.write(c, m)
+	case contract.CommandExpand:
+		upload := func(to kernel.Operand) error { return m.CopyToDevice(to.Buffer, to.Offset, c.from, c.size) }
+		coded := onnx.Coded{First: c.first, Count: c.codes, Tables: c.text, Plane: c.plane, Upload: upload}
+		abort.On(w.Expand(c.id, coded))
 	case contract.CommandRun:
 		s.blame(c.id, w.Run(c.id, c.inputs, c.tensors))
 	case contract.CommandRead:

@@ -90,6 +90,16 @@ func (d draft) write(id uint64, t onnx.Tensor) draft {
 	return d.words(contract.CommandWrite, id, 0, uint64(len(t.Data)))
 }
 
+// expand has two tables, in which the code c stands for c and for 1000 + c.
+func (d draft) expand(id, first, plane uint64, codes []byte) draft {
+	tables := make([]float32, 2*contract.PaletteSize)
+	for i := range tables {
+		tables[i] = float32(i/contract.PaletteSize*1000 + i%contract.PaletteSize - 128)
+	}
+	d.data = slices.Concat(d.data, codes, make([]byte, -len(codes)&3))
+	return d.words(contract.CommandExpand, id, first, uint64(len(codes)), plane).text(floats(tables...).Data)
+}
+
 func (d draft) read(id, first uint64) draft { return d.words(contract.CommandRead, id, first) }
 
 func (d draft) encode() []byte {
@@ -156,6 +166,18 @@ func TestFullReplySkipsTheRestOfItsMessage(t *testing.T) {
 	serve(t, s, draft{request: 2}.read(1, 4).encode()).expect(t, contract.ReplyComplete, []float32{10})
 }
 
+func TestCodesExpandThroughTheTableOfTheirPlane(t *testing.T) {
+	const first, plane = 200, 257
+	want := make([]float32, 300*plane)
+	codes := make([]byte, len(want)-first-3)
+	for i := range codes {
+		codes[i] = byte(7 * i)
+		want[first+i] = float32((first+i)/plane%2*1000 + int(int8(codes[i])))
+	}
+	message := draft{}.write(1, floats(make([]float32, len(want))...)).expand(1, first, plane, codes).read(1, 0)
+	serve(t, newService(t), message.encode()).expect(t, contract.ReplyComplete, want)
+}
+
 func TestFailureIsRepeatedAndNothingRunsAfterIt(t *testing.T) {
 	start := draft{}.defineAdd().write(1, floats(1, 2))
 	for name, c := range map[string]struct {
@@ -170,6 +192,8 @@ func TestFailureIsRepeatedAndNothingRunsAfterIt(t *testing.T) {
 		"graph":     {draft{}.words(contract.CommandDefine, 4).text([]byte{1}).encode(), 4, "invalid ONNX model"},
 		"quota":     {draft{}.words(contract.CommandCreate, 1, 0, 1, 1, testQuota).encode(), noGraph, "quota"},
 		"integers":  {draft{}.words(contract.CommandCreate, 1, 0, 2, 1, 1<<27).encode(), noGraph, "integer tensors"},
+		"codes":     {start.expand(1, 1, contract.MinPlane, []byte{1, 2}).encode(), noGraph, "no room"},
+		"plane":     {start.expand(1, 0, 0, []byte{1, 2}).encode(), noGraph, "planes of at least"},
 		"gap":       {draft{request: 2}.encode(), noGraph, "expects request 1, not 2"},
 		"truncated": {start.encode()[:60], noGraph, "truncated"},
 	} {
@@ -251,6 +275,7 @@ func FuzzServe(f *testing.F) {
 	f.Add(draft{}.write(1, onnx.FromInt64("", []int{2}, []int64{1, 2})).read(1, 1).encode())
 	f.Add(start.words(contract.CommandForget, 1, contract.CommandCreate, 9, 1, uint64(onnx.Bool), 2, 3, 0).encode())
 	f.Add(draft{}.words(contract.CommandDiscard).encode())
+	f.Add(draft{}.write(1, floats(1, 2)).expand(1, 0, contract.MinPlane, []byte{1, 2}).encode())
 	f.Fuzz(func(t *testing.T, message []byte) {
 		s := newService(t)
 		s.ReplyLimit = 1 << 16
