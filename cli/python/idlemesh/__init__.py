@@ -22,6 +22,7 @@ from ._base.errors import (
 from ._base.options import JobOptions
 from ._client.jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledger, quote, submit
 from ._frameworks.attach import attach
+from ._frameworks.attach import load_ipython_extension as load_ipython_extension
 from ._frameworks.attachment import Attachment
 from ._inference.export import export
 from ._inference.generate import generate

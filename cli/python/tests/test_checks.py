@@ -68,9 +68,10 @@ def test_policy_waits_only_for_its_actions(link):
 
 
 def test_error_names_its_own_line_and_not_an_earlier_one_with_the_same_calls():
-    good, bad = torch.tensor([0, 1, 1, 0]), torch.tensor([0, 1, 7, 0])
     with pytest.raises(idlemesh.JobFailed, match=r"(?s)out of range.*bad\)\.item"), on_mesh(), torch.no_grad():
         model = nn.Linear(3, 2)
+        good = model(torch.ones(4, 3)).argmax(1)
+        bad = good + 7
         for _ in range(3):
             F.cross_entropy(model(torch.ones(4, 3)), good).item()
         F.cross_entropy(model(torch.ones(4, 3)), bad).item()

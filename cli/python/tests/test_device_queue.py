@@ -39,9 +39,10 @@ def steps(model, batches, loss_of):
     return losses
 
 
-def classify(labels_by_step):
+def classify(labels_by_step, place=lambda model, labels: labels):
     model = nn.Linear(4, 3)
-    return steps(model, labels_by_step, lambda labels: F.cross_entropy(model(torch.randn(2, 4)), torch.tensor(labels)))
+    batches = (place(model, torch.tensor(labels)) for labels in labels_by_step)
+    return steps(model, batches, lambda labels: F.cross_entropy(model(torch.randn(2, 4)), labels))
 
 
 def test_batches_of_a_hundred_lengths_need_few_graphs(link):
@@ -143,8 +144,17 @@ def test_wrong_shape_raises_pytorchs_error_at_once(link):
 @pytest.mark.parametrize("labels", [[[0, -1]], [[0, 1], [0, 1], [3, 1], [0, 1]]], ids=["first", "later"])
 def test_label_out_of_range_names_its_line(labels):
     with pytest.raises(idlemesh.JobFailed, match=r"(?s)(-1|3).*F\.cross_entropy\(model"), on_mesh() as session:
-        classify(labels)
+        classify(labels, lambda model, labels: labels + 0 * model(torch.ones(4)).argmax())
     assert session.is_refused  # The launcher then does not advise --resume.
+
+
+def test_label_or_token_of_a_batch_raises_pytorchs_error_at_once(link):
+    with on_mesh(link):
+        with pytest.raises(IndexError, match="Target -1 is out of bounds"):
+            classify([[0, -100], [0, -1]])
+        with pytest.raises(IndexError, match="index out of range"):
+            nn.Embedding(3, 2)(torch.tensor([0, 3]))
+        assert classify([[0, 1]])[0] > 0
 
 
 def test_wrong_lowering_is_refused_before_anything_is_sent(monkeypatch, empty_cache):

@@ -19,7 +19,7 @@ PAGES = (
     "docs/python-checkpoints.md",
     "docs/python-scale.md",
     "docs/python-generate.md",
-    "docs/python-scripts.md",
+    "docs/python-notebooks.md",
     "README.md",
 )
 # Users have this Python. The other tests run on that of .python-version, for which all of their libraries have wheels.

@@ -156,7 +156,7 @@ def test_subprocess_sees_the_script_s_gpu_and_is_told_that_it_trains_here(flags,
     (tmp_path / "sweep.py").write_text(SWEEP)
     got = run(tmp_path, "-m", "idlemesh", *flags, "sweep.py")
     assert (got.returncode, got.stdout) == (code, "True True\n" + trained), got.stderr
-    assert "trains on this machine, because it is in a process that the script has started" in got.stderr
+    assert "trains on this machine, because a process that the script has started gets a device only" in got.stderr
 
 
 CHILDREN = """

@@ -39,6 +39,15 @@ def _root() -> Path:
         raise FileNotFoundError("the user has no home directory") from None
 
 
+def directory(name: str) -> Path:
+    """Returns a private directory beside the cache, and raises OSError unless this process can write to it."""
+    path = _root() / name
+    path.mkdir(0o700, parents=True, exist_ok=True)
+    if not os.access(path, os.W_OK):
+        raise PermissionError(f"cannot write to {path}")
+    return path
+
+
 def key(*parts: bytes | str) -> str:
     """Returns the name of the entry that is computed from the parts."""
     hashes = (hashlib.sha256(x.encode(errors="surrogatepass") if isinstance(x, str) else x).digest() for x in parts)

@@ -16,6 +16,7 @@ class JobOptions(TypedDict, total=False):
     max_price: float
     tier: Literal["bronze", "silver", "gold"]
     timeout: str
+    profile: bool
     label: Mapping[str, Any] | Sequence[str] | str
     env: Mapping[str, str]
     secret: Mapping[str, str | os.PathLike[str]]

@@ -4,7 +4,6 @@ import functools
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
@@ -122,8 +121,8 @@ def _identity(tensor: torch.Tensor) -> Hashable:
     return storage_id(tensor), Layout.of(tensor)
 
 
-before_tracing: ContextVar[Callable[[], None] | None] = ContextVar("before_tracing", default=None)
-"""Holds a function that State calls first, if a script's session has set one.
+before_tracing: list[Callable[[], None]] = []
+"""Holds a function that State calls first, while a script's session is open.
 
 The function turns the script's tensors on the mesh into ordinary ones, because tracing needs their memory.
 """
@@ -133,8 +132,7 @@ class State:
     """Everything that some roots lead to. The roots are the user's state and the functions that are traced."""
 
     def __init__(self, roots: Mapping[str, Any]) -> None:
-        fetch_tensors = before_tracing.get()
-        if fetch_tensors is not None:
+        for fetch_tensors in before_tracing:
             fetch_tensors()
         self.roots = roots
         self.variables: dict[str, Variable] = {}

@@ -193,10 +193,10 @@ class Caller:
         return self._connection
 
     def _wait(self, future: "Future[_T]", text: str) -> _T:
-        """Returns a future's result. A terminal shows the text and the time while that takes long."""
+        """Returns a future's result. A terminal or a notebook shows the text and the time while that takes long."""
         with suppress(FutureTimeout):
             return future.result(_SLOW_SECONDS)
-        is_shown = sys.stderr is not None and sys.stderr.isatty()
+        is_shown = sys.stderr is not None and (sys.stderr.isatty() or "ipykernel" in sys.modules)
         layout = "{desc} [{elapsed}]"
         with tqdm(desc=f"{self._job}: {text}", bar_format=layout, leave=False, disable=not is_shown) as line:
             seconds = 0

@@ -119,9 +119,9 @@ class Quote:
             parts.append(f"{_interval(self.exchange)} of it to exchange gradients")
             parts.append(f"{_interval(self.one_device)} on one device")
         if self.device_memory:
-            parts.append(f"{_size(self.device_memory)} on the device")
+            parts.append(f"{size_in_words(self.device_memory)} on the device")
         if self.upload_bytes:
-            parts.append(f"{_size(self.upload_bytes)} to upload")
+            parts.append(f"{size_in_words(self.upload_bytes)} to upload")
         if self.checks == "none":
             parts.append(f"unchecked, because {self.checks_reason}" if self.checks_reason else "unchecked")
         return "; ".join(parts)
@@ -151,7 +151,7 @@ def _interval(seconds: tuple[float, float]) -> str:
     return " to ".join(dict.fromkeys(tqdm.format_interval(math.ceil(end)) for end in seconds))
 
 
-def _size(count: float) -> str:
+def size_in_words(count: float) -> str:
     for unit in ("B", "KiB", "MiB"):
         if count < 1000:
             return f"{count:.3g} {unit}"
@@ -184,6 +184,7 @@ class JobStatus(TypedDict, total=False):
     no_retention: bool
     ended: str | None
     spent_ucr: int
+    max_total_ucr: int
     labels: dict[str, str] | None
     tasks: list[TaskStatus] | None
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from .._base.errors import Error
+from .._base.interrupts import is_interrupt_deferred
 from .._base.source import PACKAGE
 from .._format.contract import MESSAGES_VARIABLE
 from .messages import error_of, warn_of_rejections
@@ -60,6 +61,8 @@ def _start(
     args: tuple[str, ...], stderr: Any, stdout: Any = subprocess.PIPE, stdin: int = subprocess.DEVNULL, **options: Any
 ) -> "subprocess.Popen[bytes]":
     env = os.environ | {MESSAGES_VARIABLE: "json"}
+    # Terminals and Jupyter interrupt a whole process group, which would end a command that must finish.
+    options.setdefault("start_new_session", is_interrupt_deferred())
     try:
         return subprocess.Popen([executable(), *args], stdin=stdin, stdout=stdout, stderr=stderr, env=env, **options)
     except OSError as e:

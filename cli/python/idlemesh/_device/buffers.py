@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import torch
 
+from .._base.errors import Error
 from .._base.source import Location
 from .._capture.placeholder import Layout
 from .signatures import DeviceSignature, Reinterpreted
@@ -41,7 +42,7 @@ class Buffer:
     """One allocation on the device, which a tensor shares with its views."""
 
     __slots__ = (
-        *("device", "id", "is_parameter", "is_used", "is_written", "last_known"),
+        *("device", "failure", "id", "is_parameter", "is_used", "is_written", "last_known"),
         *("layout", "loan", "mirror", "owner", "upload"),
     )
 
@@ -51,6 +52,8 @@ class Buffer:
         self.id = id
         """The tensor's ID in the service. It is None for a copy of a host tensor, which travels with its graph."""
         self.layout = layout
+        self.failure: Error | None = None
+        """The error for a use of the buffer, if it is spoiled; see damage.py."""
         self.owner = weakref.ref(owner)
         self.mirror: torch.Tensor | None = None
         """The elements as of the end of the queue, if the client has them."""

@@ -92,6 +92,22 @@ class Dispatcher:
     def has_mesh(self) -> bool:
         return os.getpid() == self.process
 
+    def take_over(self, executor: Executor) -> None:
+        """Gives a child process a queue of its own, in place of any that it has inherited through a fork."""
+        self._lock = threading.RLock()  # Another thread of the parent may have held it.
+        with self.outside_script():
+            executor.take_over(self._executor)
+        self._executor = executor
+        self._copies.clear()
+        self.step = executor.step
+        self.process = os.getpid()
+
+    def finish(self) -> None:
+        """Waits until the device has run everything, and raises any failure."""
+        with self.outside_script():
+            self._executor.finish()
+            self._note_if_sent()
+
     def dispatch(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         with self._lock:
             handler = self._handlers_by_identity.get(id(op))

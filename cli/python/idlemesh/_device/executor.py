@@ -1,7 +1,9 @@
 """Sends the queue to the service, and fetches the elements that the script reads."""
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 import torch
@@ -11,13 +13,17 @@ from .._base.interrupts import deferring_interrupt
 from .._base.source import describe, here
 from .._base.tree import Array, to_numpy
 from .._capture.fused_optimizers import ADAMW_STEP
+from .._format.contract import COMMAND_READ
 from .._ops.aten import aten, name_of
 from .._remote.link import RunFailed
+from .._remote.request import Command, Request
 from .buffers import Buffer, Entry, Weight, Zeros
 from .checks import Checks
 from .checksums import Checksum
+from .damage import Damage, Origin
 from .eager import evaluate, laid_out, pending_elements
 from .graphs import Compiled, Graphs, Refused
+from .loops import Loops
 from .outbox import Outbox
 from .segment import Segment, Structures, changed_buffers, must_run, needed_entries
 from .signatures import Route
@@ -72,7 +78,13 @@ class Executor:
     leave the device's tensors as they were after the last whole step.
     """
 
-    def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics) -> None:
+    def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics, recovers: bool = False) -> None:
+        """recovers says that the link can be used after an error, and that it calls repair after a failed run."""
+        self.after_failure: Callable[[], None] = lambda: None
+        """A function that is called before the script is told of a failure that has spoiled some tensors."""
+        self._recovers = recovers
+        self._damage = Damage()
+        self._link_error: BaseException | None = None
         self.entries: list[Entry] = []
         self.step = Step()
         self.checks = Checks()
@@ -81,6 +93,7 @@ class Executor:
         self._statistics = statistics
         self._stored: dict[int, Buffer] = {}  # The service holds these buffers, by their IDs.
         self._structures = Structures()
+        self._loops = Loops()
         self._checksum = Checksum()
         self._reads_in_a_row = 0
         self._failure: BaseException | None = None
@@ -112,7 +125,8 @@ class Executor:
         """Waits until the device has run everything, and raises the failure of a check."""
         with self._failing_for_good():
             self._send_queue()
-            self._outbox.finish()
+            with self._using_link():
+                self._outbox.finish()
         self.read(self.checks.unknown())
         self.checks.report()
 
@@ -126,6 +140,17 @@ class Executor:
         boundary = self.step.boundary
         self.checks.clear()
         del self.entries[0 if boundary is None else boundary.entries :]
+
+    def take_over(self, parents: "Executor") -> None:
+        """Lets a forked process use those of its parent's tensors whose elements it has inherited."""
+        foreign = Error("a forked process cannot use a tensor on its parent's device; call .cpu() before the fork")
+        written = changed_buffers(parents.entries)
+        for buffer in {*parents._stored.values(), *_operands(parents.entries), *written}:
+            elements = buffer.mirror if buffer.mirror is not None or buffer in written else pending_elements(buffer)
+            buffer.upload = elements
+            if elements is None:
+                buffer.failure = foreign
+                self._damage.has_occurred = True
 
     def close(self) -> None:
         self._failure = self._failure or Error("the tensor was on the mesh, and the script's run there has ended")
@@ -144,13 +169,16 @@ class Executor:
         missing = [buffer for buffer in buffers if buffer.mirror is None]
         if not missing:
             return
+        for buffer in missing:
+            if buffer.failure is not None:
+                raise buffer.failure.with_traceback(None)
         changed = changed_buffers(self.entries)
         missing = [buffer for buffer in missing if not self._compute_here(buffer, changed)]
         if not missing:
             for outcome in changed.intersection(self.checks.unknown()):  # The values may come from invalid operands.
                 self._compute_here(outcome, changed)
             return
-        is_provisional = self.step.is_interrupted
+        is_provisional = self.step.is_interrupted and not self._recovers
         outcomes = [] if is_provisional else self.checks.unknown()
         with self._failing_for_good():
             if is_provisional:
@@ -215,11 +243,11 @@ class Executor:
             self._reads_in_a_row = 0
             self._checksum = self._checksum.with_calls(entries)
             yield
-            self._outbox.send(self._checksum, ends_first_step=False)
+            self._send(self._checksum, ends_first_step=False)
 
     def overwrite(self, targets: Sequence[Buffer], segment: Segment, compiled: Compiled) -> None:
         """Adds a run of a compiled segment to the request. Its results replace the elements of the targets."""
-        self._add_run(segment, compiled, [buffer.id or _UNUSED for buffer in targets])
+        self._add_run(segment, compiled, [buffer.id or _UNUSED for buffer in targets], targets)
         for buffer in targets:
             buffer.mirror = None
 
@@ -278,22 +306,25 @@ class Executor:
         segment = Segment(self.entries, ahead.union(changed.intersection(missing)), self._structures)
         updates_in_place = any(entry.signature.op is ADAMW_STEP for entry in segment.entries)
         overwrites = any(buffer.upload is not None and self.is_stored(buffer) for buffer in segment.inputs)
+        if self._damage.has_occurred and (self._damage.failure or any(x.failure for x in segment.inputs)):
+            return False
         if updates_in_place or overwrites and is_provisional or not changed.issuperset(missing):
             return False
         compiled = self._compile(segment)
         if isinstance(compiled, Refused):
             return False
         ids = dict(enumerate(segment.outputs, _FIRST_PREVIEW))
-        self._add_run(segment, compiled, list(ids))
+        self._add_run(segment, compiled, list(ids), ())
         for id in ids:
             self._outbox.request.read(id)
         self._outbox.request.free(list(ids))
         self._outbox.request.is_provisional = is_provisional
         self._statistics.waits[here()] += 1
         checksum = self._checksum.with_calls(self.entries).with_read(missing[0].id or _UNUSED)
-        for id, elements in self._outbox.send(checksum, ends_first_step=False, waits=True).items():
+        values = self._send(checksum, ends_first_step=False, waits=True)
+        for id, elements in values.items():
             ids[id].mirror = laid_out(torch.from_numpy(elements), ids[id])
-        return True
+        return bool(values)
 
     def _fetch(
         self, missing: Sequence[Buffer], ahead: Sequence[Buffer], changed: set[Buffer], is_provisional: bool
@@ -305,13 +336,13 @@ class Executor:
         for buffer, elements in self._download([*missing, *extra[:_MAX_PREFETCHED]], not self.step.has_begun).items():
             if buffer not in changed:
                 buffer.mirror = elements
-        if any(buffer.mirror is None and self.is_stored(buffer) for buffer in missing):
+        if any(x.mirror is None and self.is_stored(x) and x.failure is None for x in missing):
             raise InvalidInput("the script reads other tensors than the run that it continues; leave out resume")
 
     def _download(self, buffers: Sequence[Buffer], ends_first_step: bool) -> dict[Buffer, torch.Tensor]:
         """Returns the elements that buffers have after the calls that were sent or are in the request."""
         found = {x: elements for x in buffers if (elements := pending_elements(x)) is not None}
-        remote = [x for x in dict.fromkeys(buffers) if x not in found and self.is_stored(x)]
+        remote = [x for x in dict.fromkeys(buffers) if x not in found and self.is_stored(x) and x.failure is None]
         request = self._outbox.request
         for buffer in remote:
             assert buffer.id is not None
@@ -319,7 +350,7 @@ class Executor:
         if remote:
             self._statistics.waits[here()] += 1
         checksum = self._checksum.with_read(buffers[0].id or _UNUSED) if request.is_provisional else self._checksum
-        for id, reply in self._outbox.send(checksum, ends_first_step, waits=True).items():
+        for id, reply in self._send(checksum, ends_first_step, waits=True).items():
             # A replayed reply may hold other prefetched tensors than this process has asked for.
             if id in self._stored:
                 found[self._stored[id]] = laid_out(torch.from_numpy(reply), self._stored[id])
@@ -329,14 +360,29 @@ class Executor:
         self._send_step()
         if self.entries:
             self._run_rest()
-            self._outbox.send(self._checksum, ends_first_step=False)
+            self._send(self._checksum, ends_first_step=False)
 
     def _send_step(self, frees: bool = True) -> None:
         """Sends a finished step as a request of its own, which is the same whatever the script has queued after it."""
         boundary = self.step.take_boundary()
         if boundary is not None:
             self._run_first(boundary.entries, frees)
-            self._outbox.send(self._checksum._replace(data=boundary.data), ends_first_step=True)
+            self._send(self._checksum._replace(data=boundary.data), ends_first_step=True)
+
+    def _send(self, checksum: Checksum, ends_first_step: bool, waits: bool = False) -> dict[int, Array]:
+        with self._using_link():
+            return self._outbox.send(checksum, ends_first_step, waits)
+
+    @contextmanager
+    def _using_link(self) -> Iterator[None]:
+        start = time.monotonic()
+        try:
+            yield
+        except BaseException as e:
+            self._link_error = e
+            raise
+        finally:
+            self._statistics.blocked_seconds += time.monotonic() - start
 
     def _run_rest(self) -> None:
         if self.entries:
@@ -349,13 +395,25 @@ class Executor:
         entries, self.entries = self.entries[:count], self.entries[count:]
         self._reads_in_a_row = 0
         self._checksum = self._checksum.with_calls(entries)
-        self._run_parts([entries], _operands(self.entries))
+        self._run_parts(self._loops.parts(entries), _operands(self.entries))
         if frees:
             self._free_unreachable()
 
     def _run_parts(self, parts: Sequence[Sequence[Entry]], needed_later: set[Buffer]) -> None:
-        """Runs each part as a graph of its own."""
+        """Runs each part as a graph of its own. After an error, the calls that have not run are in the queue again."""
+        segments = deque(self._segments_of(parts, needed_later))
+        try:
+            while segments:
+                pieces = self._run(segments[0])
+                segments.popleft()
+                segments.extendleft(reversed(pieces))
+        except BaseException:
+            self.entries[:0] = [entry for segment in segments for entry in segment.entries] if self._recovers else []
+            raise
+
+    def _segments_of(self, parts: Sequence[Sequence[Entry]], needed_later: set[Buffer]) -> list[Segment]:
         segments = []
+        needed_later = set(needed_later)
         for part in reversed(parts):
             wanted = _results_of(part, needed_later) or changed_buffers(list(filter(must_run, part)))
             if wanted:
@@ -363,29 +421,36 @@ class Executor:
                 if segment.unchecked:
                     segment = Segment(part, wanted | changed_buffers(segment.unchecked), self._structures)
                 segments.append(segment)
-                needed_later = needed_later.union(segment.inputs)
-        for segment in reversed(segments):
-            self._run(segment)
+                needed_later.update(segment.inputs)
+        return segments[::-1]
 
-    def _run(self, segment: Segment) -> None:
-        """Adds a segment's graph to the request.
+    def _run(self, segment: Segment) -> list[Segment]:
+        """Adds a segment's graph to the request, or else returns the segments that must run in its place.
 
         If it cannot be lowered, the calls at fault are split off and run here.
         """
+        if self._damage.has_occurred:
+            sound = self._damage.sound_entries(segment.entries)
+            if len(sound) < len(segment.entries):
+                return self._segments_of([sound], set(segment.outputs))
         compiled = self._compile(segment)
         if isinstance(compiled, Compiled):
             ids = [buffer.id or _UNUSED for buffer in segment.outputs]
-            self._add_run(segment, compiled, ids)
+            self._add_run(segment, compiled, ids, segment.outputs)
             self._stored.update(zip(ids, segment.outputs))
             for buffer in segment.outputs:
                 buffer.upload = None
         elif len(segment.entries) == 1:
             self._run_here(segment.entries[0])
         else:
-            self._run_parts(_split(segment.entries, compiled.position), set(segment.outputs))
+            return self._segments_of(_split(segment.entries, compiled.position), set(segment.outputs))
+        return []
 
     def _compile(self, segment: Segment) -> Compiled | Refused:
+        start = time.monotonic()
         compiled = self._graphs.of(segment)
+        if self._graphs.count > self._statistics.graphs:
+            self._statistics.compile_seconds += time.monotonic() - start
         self._statistics.graphs = self._graphs.count
         if isinstance(compiled, Compiled):
             self._outbox.start()
@@ -397,19 +462,80 @@ class Executor:
         operands = list(dict.fromkeys(value.buffer for value in entry.operands))
         size = sum(map(_bytes, operands))
         self._statistics.note_client_call(name_of(entry.signature.op), "the mesh lacks it", size, entry.location)
-        elements = evaluate([entry], self._download(operands, ends_first_step=False).__getitem__)
-        for buffer in changed_buffers([entry]):
-            buffer.upload = elements[buffer]
+        downloaded = self._download(operands, ends_first_step=False)
+        if self._damage.sound_entries([entry]):
+            elements = evaluate([entry], downloaded.__getitem__)
+            for buffer in changed_buffers([entry]):
+                buffer.upload = elements[buffer]
 
-    def _add_run(self, segment: Segment, compiled: Compiled, outputs: Sequence[int]) -> None:
+    def _add_run(self, segment: Segment, compiled: Compiled, ids: Sequence[int], targets: Sequence[Buffer]) -> None:
+        """Adds a run that stores its results under some IDs, which are those of the targets unless it is a preview."""
+        inputs = [self._bind(segment.inputs[position]) for position in compiled.graph.inputs]
+        origin = None
+        if self._recovers:
+            origin = Origin(segment, targets, {x: x.upload for x in targets if x.upload is not None})
+        self._append_run(self._outbox.request, compiled, inputs, ids, origin)
+
+    def _append_run(
+        self, request: Request, compiled: Compiled, inputs: list[int | Array], ids: Sequence[int], origin: Origin | None
+    ) -> None:
         graph = compiled.graph
         while self._graphs.dropped:
             self._outbox.request.forget(self._graphs.dropped.pop())
         if not graph.is_defined:
             graph.is_defined = True
-            self._outbox.request.define(graph.number, graph.model)
-        inputs = [self._bind(segment.inputs[position]) for position in graph.inputs]
-        self._outbox.request.run(graph.number, [*inputs, *compiled.host_inputs], [*outputs, _UNUSED])
+            request.define(graph.number, graph.model)
+        request.run(graph.number, [*inputs, *compiled.host_inputs], [*ids, _UNUSED], origin)
+
+    def repair(self, failure: RunFailed | None, commands: Sequence[Command]) -> list[Command]:
+        """Returns commands that the service has skipped, without the calls that a failure affects.
+
+        If the failure is given, the first command is the run that has had it.
+        """
+        request = Request()
+        unmade: set[int] = set()
+        for command in commands:
+            if isinstance(command.origin, Origin):
+                self._repair_run(request, command, command.origin, failure)
+                unmade.update(id for id in command.tensors if id >= _FIRST_PREVIEW)
+                failure = None
+            elif command.operation != COMMAND_READ or command.subject not in unmade and self._is_sound(command.subject):
+                request.commands.append(command)
+        return request.commands
+
+    def _is_sound(self, id: int) -> bool:
+        return id not in self._stored or self._stored[id].failure is None
+
+    def _repair_run(self, request: Request, run: Command, origin: Origin, failure: RunFailed | None) -> None:
+        segment, targets, uploads = origin
+        if not targets:  # A preview's calls are still in the queue, and will fail there.
+            return
+        error = self._damage.failure
+        failed: list[Entry] = []
+        if failure is not None:
+            location = self._graphs.location_of(failure.graph, failure.node)
+            error = JobFailed(failure.reason + describe(location))
+            failed = [x for x in segment.entries if x.signature.may_fail and x.location == location] or segment.entries
+        if targets is not segment.outputs:  # The state of a repetition is its own, and is useless after a gap.
+            self._damage.spoil(targets, error or JobFailed("an earlier operation has failed"))
+            return
+        sound = self._damage.sound_entries(segment.entries, set(failed), error)
+        if len(sound) == len(segment.entries):
+            request.commands.append(run)
+            return
+        for buffer, upload in uploads.items():
+            _add_upload(request, buffer, upload)
+        wanted = {x for x in changed_buffers(sound).intersection(targets) if x.failure is None}
+        if not wanted:
+            return
+        rest = Segment(sound, wanted, self._structures)
+        compiled = self._graphs.of(rest)
+        if isinstance(compiled, Refused):
+            self._damage.spoil(rest.outputs, error or JobFailed("an earlier operation has failed"))
+            return
+        inputs = [x.id or to_numpy(x.upload) for x in (rest.inputs[position] for position in compiled.graph.inputs)]
+        ids = [buffer.id or _UNUSED for buffer in rest.outputs]
+        self._append_run(request, compiled, inputs, ids, Origin(rest, rest.outputs, {}))
 
     def _bind(self, buffer: Buffer) -> int | Array:
         """Returns a buffer as an input of a graph: its ID, or its elements if it has no ID.
@@ -419,12 +545,8 @@ class Executor:
         upload, id = buffer.upload, buffer.id
         if id is None:
             return to_numpy(upload)
-        if isinstance(upload, Zeros):
-            self._outbox.request.zeros(id, buffer.layout.shape)
-        elif isinstance(upload, Weight):
-            self._outbox.request.load(id, upload.name, upload.is_frozen)
-        elif upload is not None:  # The client may change the mirror before it is sent.
-            self._outbox.request.write(id, to_numpy(upload).copy())
+        if upload is not None:
+            _add_upload(self._outbox.request, buffer, upload)
         buffer.upload = None
         self._stored[id] = buffer
         return id
@@ -443,21 +565,42 @@ class Executor:
     def _failing_for_good(self) -> Iterator[None]:
         """Makes an error within the context permanent, so that every later use of the device raises too.
 
-        After an error, the device may have run any part of the queue, so no later value can be trusted.
+        After an error, the device may have run any part of the queue, so no later value can be trusted. That does not
+        hold for the errors of a link that recovers, nor for a failure that has only spoiled some tensors.
         """
         if self._failure is not None:
             raise self._failure
-        with deferring_interrupt():
+        with deferring_interrupt(is_breakable=not self._recovers):
             try:
                 yield
+                if self._damage.failure is not None:
+                    self._send_queue()
             except RunFailed as e:
                 self.is_refused = True
                 self._failure = JobFailed(e.reason + describe(self._graphs.location_of(e.graph, e.node)))
                 raise self._failure from None
             except BaseException as e:
-                lost = Error(f"the mesh's tensors are lost after an earlier {type(e).__name__}")
-                self._failure = e if isinstance(e, (Error, SystemExit)) else lost
+                if not self._recovers or e is not self._link_error:
+                    lost = Error(f"the mesh's tensors are lost after an earlier {type(e).__name__}")
+                    self._failure = e if isinstance(e, (Error, SystemExit)) else lost
                 raise
+            finally:
+                self._link_error = None
+            failure = self._damage.take_failure()
+            if failure is not None:
+                self.checks.clear()
+                self.after_failure()
+                raise failure.with_traceback(None)
+
+
+def _add_upload(request: Request, buffer: Buffer, upload: torch.Tensor | Weight | Zeros) -> None:
+    assert buffer.id is not None
+    if isinstance(upload, Zeros):
+        request.zeros(buffer.id, buffer.layout.shape)
+    elif isinstance(upload, Weight):
+        request.load(buffer.id, upload.name, upload.is_frozen)
+    else:  # The client may change the mirror before it is sent.
+        request.write(buffer.id, to_numpy(upload).copy())
 
 
 def _split(entries: Sequence[Entry], position: int | None) -> list[Sequence[Entry]]:

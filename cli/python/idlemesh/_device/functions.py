@@ -19,6 +19,7 @@ from .memory import note_array
 from .moves import Moves
 from .names import GPU, named
 from .placement import Placement
+from .scalar_arguments import without_reads
 from .tensor import DeviceTensor, StagedTensor, WrapperTensor, device_of, elements_of, is_on_mesh, on_host, with_device
 
 _Handler = Callable[[Any, Sequence[Any], dict[str, Any]], Any]
@@ -95,6 +96,7 @@ class Functions(TorchFunctionMode):
             torch.tensor_split: self._with_host_indices,
             Tensor.tensor_split: self._with_host_indices,
         }
+        self._handlers |= without_reads(lambda func: self._handlers.get(func, self._moves.call))
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         handler = self._handlers.get(func)

@@ -8,15 +8,21 @@ from typing import Any, cast
 import torch
 from torch.optim.adam import _single_tensor_adam
 
+from .._base.interrupts import deferring_interrupt
+from .._base.source import Location, describe, here
 from .._capture.fused_optimizers import ADAMW_STEP, ROW_LENGTH, adamw_hyperparameters
 from .._capture.placeholder import Layout
 from .._ops.aten import aten, bind
 from .._ops.checks import ASSERTIONS, failure_of_assertion, failure_of_test
+from .._ops.cross_entropy import CROSS_ENTROPY
 from .buffers import Buffer, Zeros
 from .dispatcher import Dispatcher
 from .tensor import DeviceTensor
 
 _PUTS = (aten.index_put.default, aten.index_put_.default, aten._index_put_impl_.default)
+_LOSSES = (aten.nll_loss_forward.default, aten.nll_loss2d_forward.default, CROSS_ENTROPY)
+_MIN_TERMS = 4
+_MAX_TERM_ELEMENTS = 256
 _ADAMS = (aten._fused_adam_, aten._fused_adamw_)
 
 
@@ -25,9 +31,13 @@ class Operators:
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
+        self._term_counts: dict[Location, int | None] = {}  # None marks a line at which the count has varied.
+        dispatcher.handlers |= dict.fromkeys((aten.cat.default, aten.stack.default), self._join)
         dispatcher.handlers |= dict.fromkeys((aten.index.Tensor, *_PUTS), self._index)
         dispatcher.handlers |= {getattr(op, name): self._adam for op in _ADAMS for name in ("default", "tensor_lr")}
         dispatcher.handlers |= dict.fromkeys(ASSERTIONS, self._assert)
+        dispatcher.handlers |= dict.fromkeys(_LOSSES, self._loss)
+        dispatcher.handlers[aten.embedding.default] = self._embedding
         dispatcher.handlers[aten._is_all_true.default] = self._is_all_true
         dispatcher.handlers[aten._is_any_true.default] = lambda _, args, __: aten.any.default(args[0])
         dispatcher.handlers[aten.masked_select.default] = self._masked_select
@@ -44,6 +54,48 @@ class Operators:
         self._dispatcher.require(args[0], failure_of_test())
         with self._dispatcher.outside_script():
             return torch.tensor(True)
+
+    def _join(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Joins the small terms of a loss on the client if their number varies, as over the steps of an episode.
+
+        That costs at most one wait, whereas each number of operands would need a graph of its own.
+        """
+        terms = args[0]
+        if len(terms) >= _MIN_TERMS and self._dispatcher.step.has_begun and not self._dispatcher.step.model_depth:
+            with torch._C.DisableTorchFunction():
+                is_loss = all(x.requires_grad and x.numel() <= _MAX_TERM_ELEMENTS for x in terms)
+            if is_loss and self._term_counts.setdefault(here(), len(terms)) != len(terms):
+                self._term_counts[here()] = None
+                return self._dispatcher.run_on_client(op, args, kwargs, None)
+        return self._dispatcher.call(op, args, kwargs)
+
+    def _loss(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Raises PyTorch's error for a bad label that the client has, before the script can go on with its step."""
+        logits, labels = args[:2]
+        ignored = args[2] if op is CROSS_ENTROPY else bind(op, args, kwargs)["ignore_index"]
+        classes = logits.shape[min(logits.dim(), 2) - 1] if logits.dim() else 1
+        for label in self._out_of_range(labels, classes):
+            if label != ignored:
+                error = IndexError(f"Target {label} is out of bounds.")
+                error.add_note(f"the label is out of range for {classes} classes{describe(here())}")
+                raise error
+        return self._dispatcher.call(op, args, kwargs)
+
+    def _embedding(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        table, indices = args[:2]
+        if table.dim() and self._out_of_range(indices, table.shape[0]):
+            raise IndexError("index out of range in self")
+        return self._dispatcher.call(op, args, kwargs)
+
+    def _out_of_range(self, indices: torch.Tensor, size: int) -> list[int]:
+        """Returns the distinct indices that are negative or too large, or none if only the device has them."""
+        if isinstance(indices, DeviceTensor) and indices._value.buffer.mirror is None:
+            return []
+        with self._dispatcher.outside_script():
+            if indices.dtype not in (torch.int32, torch.int64) or not torch._C._has_storage(indices):
+                return []
+            elements = self._on_host(indices).numpy()
+            return list(dict.fromkeys(elements[(elements < 0) | (elements >= size)].tolist()))
 
     def _index(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Indexes with a boolean mask, whose result has a shape that depends on the mask's elements.
@@ -104,7 +156,8 @@ class Operators:
             return
         is_decoupled = op.overloadpacket is aten._fused_adamw_
         rows: dict[float, DeviceTensor] = {}
-        with torch._C.DisableTorchFunction():
+        # The kernel works in place, so an interrupt must not separate it from the copies that follow it.
+        with torch._C.DisableTorchFunction(), deferring_interrupt(is_breakable=False):
             operands = zip(*(given[name] for name in ("self", "grads", "exp_avgs", "exp_avg_sqs", "state_steps")))
             for i, (parameter, gradient, first, second, count) in enumerate(operands):
                 state = None if given["amsgrad"] else self._stacked(parameter, first, second)

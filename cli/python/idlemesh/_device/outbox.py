@@ -77,5 +77,8 @@ class Outbox:
     def _send_all(self) -> dict[int, Array]:
         if self.is_dry_run:
             raise SystemExit(0)
-        unsent, self._unsent = self._unsent, []
-        return [self._link.send(request, checksum) for request, checksum in unsent][-1]
+        values: dict[int, Array] = {}
+        while self._unsent:
+            request, checksum = self._unsent.pop(0)
+            values = self._link.send(request, checksum)
+        return values

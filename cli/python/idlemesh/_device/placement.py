@@ -137,7 +137,7 @@ class Placement:
             # A gradient must be an ordinary tensor before its parameter is one.
             wanted.sort(key=lambda x: x.is_leaf and x.grad is not None)
             try:
-                self._dispatcher.fetch([x for x in wanted if type(x) is DeviceTensor])
+                self._dispatcher.fetch([x for x in wanted if type(x) is DeviceTensor and not _is_spoiled(x)])
             finally:
                 for tensor in wanted:
                     _make_ordinary(tensor)
@@ -157,6 +157,18 @@ class Placement:
                     if is_on_host and x.shape == parameter.shape and can_move(elements_of(x)):
                         state[name] = self._moved_state(x)
 
+    def drop_spoiled(self, optimizers: Iterable[torch.optim.Optimizer]) -> None:
+        """Removes the gradients and the new optimizer state that a failed step has left, which it would not locally."""
+        parameters = [x for module in self.modules.values() for x in module.parameters(recurse=False)]
+        for optimizer in optimizers:
+            parameters += [x for group in optimizer.param_groups for x in group["params"]]
+            for parameter, state in list(optimizer.state.items()):
+                if any(map(_is_spoiled, state.values())):
+                    del optimizer.state[parameter]
+        for parameter in parameters:
+            if _is_spoiled(parameter.grad):
+                parameter.grad = None
+
     def _moved_state(self, tensor: torch.Tensor) -> torch.Tensor:
         """Moves a tensor of an optimizer's state. One that is mapped from a checkpoint is copied first."""
         elements = elements_of(tensor)
@@ -170,6 +182,10 @@ def _is_movable(tensor: torch.Tensor) -> bool:
     """Reports whether a tensor's elements could move to the mesh. NumPy and other processes cannot follow."""
     elements = elements_of(tensor)
     return can_move(elements) and tensor.is_leaf and can_swap(tensor) and not is_held_outside(elements)
+
+
+def _is_spoiled(x: object) -> bool:
+    return type(x) is DeviceTensor and x._value.buffer.failure is not None
 
 
 def _has_storage(tensor: torch.Tensor) -> bool:

@@ -4,6 +4,7 @@ import functools
 import itertools
 import sys
 import threading
+import weakref
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -20,6 +21,7 @@ from .._client.jobs import Quote
 from .._format.precision import Precision
 from .._ops.encoder import PADDING
 from .._remote.link import Link
+from .._remote.recovery import RecoveringLink
 from . import arrays, comparison, hosts, loading
 from .collector import Collector
 from .dispatcher import Dispatcher
@@ -47,16 +49,44 @@ class Session:
         self.precision: Precision = precision
         """The precision of the job. It may change until the first work is sent."""
         self.statistics = Statistics()
-        self._link = link
-        graphs = Graphs(comparison.compare if compare else lambda *_: None)
-        self._outbox = Outbox(link, self._write_weights, dry_run)
-        self._executor = Executor(self._outbox, graphs, self.statistics)
+        self.before_training: Callable[[], None] = lambda: None
+        """A function that is called when a process without the mesh creates an optimizer."""
+        self._compares = compare
+        self._is_dry_run = dry_run
+        self._optimizers: weakref.WeakSet[torch.optim.Optimizer] = weakref.WeakSet()
+        self._connect(link)
         self._collector = Collector()
         self._dispatcher = Dispatcher(self._executor, self.statistics, self._collector)
         self._placement = Placement(self._dispatcher, self._collector)
         self._undo = ExitStack()
         Operators(self._dispatcher)
         Draws(self._dispatcher)
+
+    def _connect(self, link: Link) -> None:
+        self._link = link
+        graphs = Graphs(comparison.compare if self._compares else lambda *_: None)
+        self._outbox = Outbox(link, self._write_weights, self._is_dry_run)
+        self._executor = Executor(self._outbox, graphs, self.statistics, recovers=isinstance(link, RecoveringLink))
+        self._executor.after_failure = lambda: self._placement.drop_spoiled(self._optimizers)
+        if isinstance(link, RecoveringLink):
+            link.repair = self._executor.repair
+
+    def take_over(self, link: Link) -> None:
+        """Gives a child process a device of its own."""
+        self._inherited = self._link, self._outbox  # Their finalizers would remove the parent's temporary files.
+        self.statistics.reset()
+        self._connect(link)
+        self._dispatcher.take_over(self._executor)
+        self._placement.modules.clear()
+
+    @property
+    def has_mesh(self) -> bool:
+        return self._dispatcher.has_mesh
+
+    def finish(self) -> None:
+        """Waits for the queue, and raises its error. The session stays open."""
+        self._dispatcher.step.model_depth = 0  # An interrupt may have skipped the end of a call.
+        self._dispatcher.finish()
 
     @property
     def on_quote(self) -> Callable[[Quote], None] | None:
@@ -84,7 +114,8 @@ class Session:
             patch(module, name, self._export)
         self._undo.callback(register_optimizer_step_pre_hook(self._before_step).remove)
         self._undo.callback(register_optimizer_step_post_hook(self._after_step).remove)
-        self._undo.callback(before_tracing.reset, before_tracing.set(self._placement.bring_back))
+        before_tracing.append(self._placement.bring_back)
+        self._undo.callback(before_tracing.remove, self._placement.bring_back)
         patch(torch.nn.Module, "_call_impl", self._call_module)
         patch(torch.nn.Module, "to", self._move_module)
         patch(torch.nn.Module, "cuda", functools.partial(self._move_module_to, GPU))
@@ -210,10 +241,17 @@ class Session:
 
     def _add_parameters(self, add: Any, optimizer: torch.optim.Optimizer, group: dict[str, Any]) -> None:
         add(optimizer, group)
+        self._claim_device()
         if self._may_move():
             self._placement.move_tensors(optimizer.param_groups[-1]["params"])
 
+    def _claim_device(self) -> None:
+        """Asks for a device in a child process, unless that is a loader's worker, of which there can be many."""
+        if not self.has_mesh and torch.utils.data.get_worker_info() is None and not hosts.is_tracing():
+            self.before_training()
+
     def _before_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
+        self._optimizers.add(optimizer)
         self._placement.prepare_step(optimizer)
 
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:

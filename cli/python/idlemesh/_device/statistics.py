@@ -13,10 +13,17 @@ class Statistics:
     evaluation_calls: int = 0
     """The outermost calls of a model without gradients."""
     graphs: int = 0
+    compile_seconds: float = 0
+    """The time of lowering the graphs and of comparing them with eager PyTorch."""
+    blocked_seconds: float = 0
+    """The time for which the script was held up by the mesh in any way but compiling."""
     waits: Counter[Location] = field(default_factory=Counter)
     """The number of round trips for which each line of the script has waited."""
     client_operators: Counter[str] = field(default_factory=Counter)
     """The calls that have run on the client because the device cannot run them, by their operator."""
+
+    def reset(self) -> None:
+        vars(self).update(vars(Statistics()))
 
     def note_client_call(self, name: str, reason: str, size: int, location: Location) -> None:
         """Counts a call that has run on the client, given its operands' bytes.

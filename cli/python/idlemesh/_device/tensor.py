@@ -6,6 +6,7 @@ PyTorch could read, so each method that would read memory is replaced.
 """
 
 import copy
+import re
 from multiprocessing.reduction import ForkingPickler
 from typing import Any, ClassVar, NoReturn, Protocol, cast
 
@@ -26,6 +27,7 @@ _MESH_CPU, _MESH_GPU, _MESH_CUDA = torch.device("cpu"), torch.device("cpu", 0), 
 SAVED_ON_GPU = "_saved_on_gpu"
 """The attribute that marks a pickled tensor of the GPU. The file names the CPU, so that it opens on any machine."""
 
+_END_OF_ELEMENTS = re.compile(r"tensor\((?:\[.*\]|[^,)]*)", re.DOTALL)
 _FIELDS = ("_value", "_owner", "_elements")
 _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 
@@ -143,8 +145,10 @@ class WrapperTensor(torch.Tensor):
 
     def __repr__(self) -> str:  # type: ignore[override]
         if self.grad_fn is None:
-            return repr(self._like(self._read()))
-        return f"{repr(self._read())[:-1]}, grad_fn=<{type(self.grad_fn).__name__}>)"
+            text = repr(self._like(self._read()))
+        else:
+            text = f"{repr(self._read())[:-1]}, grad_fn=<{type(self.grad_fn).__name__}>)"
+        return _END_OF_ELEMENTS.sub(f"\\g<0>, device='{CUDA}'", text, 1) if device_of(self) is GPU else text
 
     def __format__(self, spec: str) -> str:
         return format(self._read(), spec) if spec or not self.dim() else repr(self)

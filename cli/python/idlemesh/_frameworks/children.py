@@ -1,4 +1,4 @@
-"""Shows a script's devices to the Python processes that it starts, whose tensors all stay on this machine.
+"""Shows a script's devices to the Python processes that it starts. Each gets a device when it creates an optimizer.
 
 A forked process inherits the session's patches. A new interpreter finds startup/sitecustomize.py on its PYTHONPATH, and
 would otherwise take the branches for a machine without a GPU. One that ignores PYTHONPATH starts in startup/isolated.py.
@@ -18,11 +18,11 @@ from typing import Any
 from .._base.patching import patch_on_import, wrap
 from . import local_training
 from .attachment import Attachment
+from .command import VARIABLE, Command
 from .driver import Driver
 from .patches import patches_of_libraries
 
 _STARTUP = os.path.join(os.path.dirname(__file__), "startup")
-_DRY_RUN = "IDLEMESH_PARENT_DRY_RUN"
 _PROLOGUE = f"import runpy; runpy.run_path({os.path.join(_STARTUP, 'sitecustomize.py')!r}); "
 _PYTHON = r"python[\d.]*t?(?:\.exe)?"
 # These are the interpreter's options before its program. The last may go on with c or m, as in -Im.
@@ -30,20 +30,15 @@ _OPTIONS = re.compile(r"(?:-[bBdEIOPqRsSuv]+\0|-[bBdEIOPqRsSuv]*[WX]\0?[^\0]+\0)
 _IGNORES_ENVIRONMENT = re.compile(r"-[bBdOPqRsSuv]*[EI]")
 
 
-def is_within_dry_run() -> bool:
-    """Reports whether a script's dry run has started this process."""
-    return _DRY_RUN in os.environ
-
-
-def pass_on_devices(is_dry_run: bool) -> None:
+def pass_on_devices() -> None:
     """Makes each interpreter that this process starts call adopt. This process itself no longer will."""
     sys.meta_path[:] = [finder for finder in sys.meta_path if not hasattr(finder, "adopts_devices")]
-    os.environ.update(_variables(os.environ, is_dry_run))
+    os.environ.update(_variables(os.environ))
 
     def start(original: Callable[..., None], process: Any, /, *args: Any, **kwargs: Any) -> None:
         given = os.environ if kwargs.get("env") is None else kwargs["env"]
         environment = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
-        changed = environment | _variables(environment, is_dry_run)
+        changed = environment | _variables(environment)
         bound = inspect.signature(original).bind(process, *args, **kwargs)
         if changed != environment:
             bound.arguments["env"] = changed
@@ -60,11 +55,11 @@ def pass_on_devices(is_dry_run: bool) -> None:
         wrap(multiprocessing.util, "spawnv_passfds", _spawn)
 
 
-def _variables(environment: Mapping[str, str], is_dry_run: bool) -> dict[str, str]:
+def _variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Returns the variables that a child needs on top of an environment."""
     others = [entry for entry in environment.get("PYTHONPATH", "").split(os.pathsep) if entry not in ("", _STARTUP)]
     variables = {"PYTHONPATH": os.pathsep.join([_STARTUP, *others])}
-    return variables | {_DRY_RUN: "1"} if is_dry_run else variables
+    return variables | {VARIABLE: os.environ[VARIABLE]} if VARIABLE in os.environ else variables
 
 
 def _adopting(command: Any, is_for_shell: bool) -> Any:
@@ -109,7 +104,10 @@ def _with_prologue(arguments: list[Any]) -> list[Any]:
 
 def adopt() -> None:
     """Gives this process the script's view of the devices as soon as it imports PyTorch."""
-    attachment = Attachment({}, "float32", compare=False, dry_run=is_within_dry_run())
+    command = Command.inherited()
+    attachment = Attachment({})
+    if command is not None:
+        attachment = Attachment({}, command.precision, command.compare, command.dry_run)
     attachment.is_script = True
     driver = Driver(attachment, None, is_child=True)
 
@@ -118,4 +116,4 @@ def adopt() -> None:
         local_training.watch(attachment, is_child=True)
 
     patch_on_import({"torch": open_session, **patches_of_libraries(driver)})
-    pass_on_devices(attachment.dry_run)
+    pass_on_devices()

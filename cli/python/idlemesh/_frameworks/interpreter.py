@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from importlib.machinery import SourceFileLoader
+from importlib.metadata import EntryPoint
 from types import ModuleType
 
 from .._base.source import PACKAGE
@@ -42,6 +43,15 @@ def main_path(path: str, arguments: list[str]) -> Callable[[], object]:
     main.__file__ = absolute
     main.__loader__ = SourceFileLoader("__main__", absolute)
     return functools.partial(_run_file, absolute, main)
+
+
+def main_entry_point(entry: EntryPoint, arguments: list[str]) -> Callable[[], object]:
+    """Prepares the process for a command that a package has installed, and returns the function that runs it."""
+    _replace_main()
+    sys.argv = [entry.name, *arguments]
+    if not sys.flags.safe_path:
+        del sys.path[0]
+    return lambda: sys.exit(entry.load()())
 
 
 def _replace_main() -> ModuleType:

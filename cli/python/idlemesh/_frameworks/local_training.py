@@ -12,7 +12,7 @@ from .attachment import Attachment
 
 _NOTHING_TO_QUOTE = 2  # This is meshctl's exit code for invalid input.
 _WITHOUT_MODULE = "its tensors belong to no torch.nn.Module and to no optimizer"
-_IN_CHILD = "it is in a process that the script has started; start that one with python -m idlemesh"
+_IN_CHILD = "a process that the script has started gets a device only when it creates an optimizer"
 _TRACING = os.path.join(PACKAGE, "_training", "")
 
 

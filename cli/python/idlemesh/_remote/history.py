@@ -8,13 +8,13 @@ from .._base.errors import InvalidInput, NotFound
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus
 from .._format.contract import HELD_FILE, JOURNAL_FILE
+from .budget import MAX_JOBS
 from .service import end
 from .usage import RELEASE_LABEL, RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
 
 OLD_RUN = "old_run"  # This is the code of the error for a run whose jobs have no journal.
 
 _STRETCH_LABEL = "idlemesh.stretch"  # This label marks a job of the earlier releases, whose runs have no journal.
-_MAX_JOBS = 1_000_000
 
 
 def id_of(resume: str) -> str:
@@ -45,13 +45,14 @@ def take_over(usage: Usage) -> list[JobStatus]:
 
     It also gives the usage those jobs and their price.
     """
-    listed = _jobs_of(usage.id, _MAX_JOBS)
+    listed = _jobs_of(usage.id, MAX_JOBS)
     statuses = [end(Job(status["job"])) if status["ended"] is None else status for status in listed]
     spent = 0
     for status in reversed(statuses):
         spent = max(spent, int(_labels(status).get(SPENT_LABEL, 0))) + status["spent_ucr"]
     usage.jobs[:] = [status["job"] for status in reversed(statuses)]
     usage.spent = spent / MICROCREDITS
+    usage.running.clear()
     return statuses
 
 
@@ -59,8 +60,8 @@ def is_of_this_release(status: JobStatus) -> bool:
     return _labels(status).get(RELEASE_LABEL) == cache.package_key()
 
 
-def download_state(run: str, statuses: list[JobStatus], directory: Path) -> bool:
-    """Saves the newest state that any of a run's jobs has, and reports whether there is one."""
+def download_state(run: str, statuses: list[JobStatus], directory: Path) -> JobStatus | None:
+    """Saves the newest state that any of a run's jobs has, and returns that job, if there is one."""
     if _STRETCH_LABEL in _labels(statuses[0]):
         raise InvalidInput(
             f"an earlier release has started {run}, so it has no journal; keep resume, and also let the script start "
@@ -73,5 +74,5 @@ def download_state(run: str, statuses: list[JobStatus], directory: Path) -> bool
         except NotFound:  # The job has ended before its first snapshot.
             continue
         if (directory / JOURNAL_FILE).is_file():
-            return True
-    return False
+            return status
+    return None

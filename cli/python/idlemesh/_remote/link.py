@@ -1,6 +1,8 @@
 """Executes a script's requests on the mesh, or answers them from an earlier process's journal."""
 
 import tempfile
+import time
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,6 +16,7 @@ from .._format.contract import CODE_NOT_DURABLE, REQUESTS_FILE
 from .._format.precision import Precision
 from . import history
 from .archive import Archive
+from .budget import Budget
 from .chain import ChainChannel
 from .messages import PROVISIONAL, Cursor, Message, Packer, Stamp, write_for_metering
 from .replay import Replay
@@ -31,9 +34,14 @@ class Link:
     """The client's end of the service that holds a script's tensors. It is not safe for concurrent use."""
 
     def __init__(
-        self, options: Mapping[str, Any], precision: Precision, resume: str | None, usage: Usage | None = None
+        self,
+        options: Mapping[str, Any],
+        precision: Precision,
+        resume: str | None,
+        usage: Usage | None = None,
+        budget: Budget | None = None,
     ) -> None:
-        """Submits nothing. The option max_total covers all jobs of the usage together.
+        """Submits nothing. The option max_total covers all jobs of the usage together, and so does the budget.
 
         resume is the ID of a run that an earlier process has started, or of one of its jobs. It is ignored if the usage
         has jobs already, because an earlier link has then continued that run.
@@ -43,11 +51,12 @@ class Link:
         if resume is not None and not self.usage.jobs:
             self.usage.id = history.id_of(resume)
             self._must_resume = True
-        self._submitter = Submitter(options, precision, self.usage)
+        self._submitter = Submitter(options, precision, self.usage, budget)
         self._archive = Archive(self.usage.id)
         self._packer = Packer()
         self._channel: ServiceChannel | ChainChannel | None = None
         self._requests = 0
+        self._unanswered: deque[int] = deque()  # This has the request's number for each message in flight.
         self._replay: Replay | None = None
         # These are the first requests that the replay has answered.
         self._replayed: list[tuple[Sequence[Command], Stamp]] = []
@@ -70,7 +79,7 @@ class Link:
 
     def quote(self, requests: Sequence[Request]) -> Quote:
         """Meters requests in a new service, without computing or uploading."""
-        with tempfile.TemporaryDirectory(prefix="idlemesh-") as directory:
+        with self._starting(), tempfile.TemporaryDirectory(prefix="idlemesh-") as directory:
             path = Path(directory, REQUESTS_FILE)
             write_for_metering(path, self._packer, [request.commands for request in requests])
             return self._submitter.quote({REQUESTS_FILE: path})
@@ -135,10 +144,22 @@ class Link:
         self._is_closed = True
         if self._saved_state is not None:
             self._saved_state.cleanup()
-        if channel is not None:
-            channel.close(has_succeeded)
-            if has_succeeded:
-                self._archive.clear()
+        try:
+            if channel is not None:
+                channel.close(has_succeeded)
+                if has_succeeded:
+                    self._archive.clear()
+        finally:
+            if self._requests:
+                self._submitter.settle()
+
+    @contextmanager
+    def _starting(self) -> Iterator[None]:
+        start = time.monotonic()
+        try:
+            yield
+        finally:
+            self.usage.start_seconds += time.monotonic() - start
 
     def _require_open(self) -> None:
         if self._failure is not None:
@@ -194,7 +215,7 @@ class Link:
         cursor = Cursor()
         while True:
             message = self._packer.pack(commands, cursor, stamp)
-            self._channel.post(message.data)
+            self._post(self._channel, message.data, stamp)
             replies = self._collect(waits=bool(message.reads))
             cursor = Cursor(message.end)
             if message.reads:
@@ -205,15 +226,34 @@ class Link:
             if cursor.command == len(commands):
                 break
         if not is_journaled:
-            self._archive.put(stamp, values.whole())
+            self._keep_reply(stamp, values.whole())
         return values.whole()
 
+    def _keep_reply(self, stamp: Stamp, values: dict[int, Array]) -> None:
+        self._archive.put(stamp, values)
+
+    def _post(self, channel: ServiceChannel | ChainChannel, message: bytes, stamp: Stamp) -> None:
+        start = time.monotonic()
+        self._unanswered.append(stamp.number)
+        self.usage.sent_bytes += len(message)
+        channel.post(message)
+        self.usage.send_seconds += time.monotonic() - start
+
     def _collect(self, waits: bool) -> list[Reply]:
-        return [] if self._channel is None else [decode(data) for data in self._channel.collect(waits)]
+        replies = []
+        for data in [] if self._channel is None else self._channel.collect(waits):
+            self.usage.received_bytes += len(data)
+            try:
+                replies.append(decode(data))
+            except RunFailed as failure:
+                failure.request = self._unanswered[0]
+                raise
+            self._unanswered.popleft()
+        return replies
 
     def _open(self, commands: Sequence[Command], state: Mapping[str, PathLike]) -> ServiceChannel | ChainChannel:
         """Submits a service, whose limits meshctl derives from its first commands."""
-        with tempfile.TemporaryDirectory(prefix="idlemesh-") as directory:
+        with self._starting(), tempfile.TemporaryDirectory(prefix="idlemesh-") as directory:
             path = Path(directory, REQUESTS_FILE)
             write_for_metering(path, self._packer, [commands])
             inputs = {**state, REQUESTS_FILE: path}

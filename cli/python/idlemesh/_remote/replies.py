@@ -34,6 +34,8 @@ class RunFailed(Error):
         self.node: str = node
         """The name of the ONNX node, or an empty string."""
         self.reason: str = reason
+        self.request: int = 0
+        """The number of the request that has the command."""
 
     def __str__(self) -> str:
         return f"{self.reason} (in node {self.node})" if self.node else self.reason

@@ -9,6 +9,7 @@ from .._base.tree import Array
 from .._format.contract import (
     COMMAND_CREATE,
     COMMAND_DEFINE,
+    COMMAND_EXPAND,
     COMMAND_FORGET,
     COMMAND_FREE,
     COMMAND_LOAD,
@@ -16,6 +17,7 @@ from .._format.contract import (
     COMMAND_RUN,
     COMMAND_WRITE,
 )
+from . import palette
 from .encoding import FLOAT32, form, padded, stored_type, text, words
 
 WRITE_BYTES = 16 << 20  # One write command carries at most this many bytes.
@@ -35,11 +37,13 @@ class Command(NamedTuple):
     """The tensors that the command creates or frees."""
     elements: Array | None = None
     """What a write stores."""
+    origin: object = None
+    """What the caller needs to repair a run after a failure."""
 
     @property
     def changes_tensors(self) -> bool:
         """Whether the service's journal counts the command."""
-        return self.operation in (COMMAND_LOAD, COMMAND_CREATE, COMMAND_WRITE, COMMAND_RUN)
+        return self.operation in (COMMAND_LOAD, COMMAND_CREATE, COMMAND_WRITE, COMMAND_EXPAND, COMMAND_RUN)
 
 
 class Request:
@@ -75,10 +79,21 @@ class Request:
         flat = array.reshape(-1)
         width = stored_type(array.dtype).itemsize
         count = WRITE_BYTES // width
+        coded = palette.encode(flat.reshape(array.shape))
         for first in range(0, flat.size, count):
+            if coded is not None:
+                self._expand(tensor, first, coded.codes[first : first + count], coded)
+                continue
             part = flat[first : first + count]
             encoded = words(COMMAND_WRITE, tensor, first, part.size * width)
             self.commands.append(Command(COMMAND_WRITE, tensor, encoded, elements=part))
+
+    def _expand(self, tensor: int, first: int, codes: Array, coded: palette.Coded) -> None:
+        encoded = words(COMMAND_EXPAND, tensor, first, codes.size, coded.plane) + text(coded.tables.tobytes())
+        if codes.size % FLOAT32.itemsize:
+            codes = np.pad(codes, (0, -codes.size % FLOAT32.itemsize))
+        # As floats, the codes are left out of a quote, like any other elements that do not affect the work.
+        self.commands.append(Command(COMMAND_EXPAND, tensor, encoded, elements=codes.view(FLOAT32)))
 
     def zeros(self, tensor: int, shape: Sequence[int]) -> None:
         """Makes a float32 tensor of zeros."""
@@ -88,7 +103,7 @@ class Request:
         encoded = words(COMMAND_CREATE, tensor, is_zeroed) + encoded_form
         self.commands.append(Command(COMMAND_CREATE, tensor, encoded, (tensor,)))
 
-    def run(self, graph: int, inputs: Sequence[int | Array], outputs: Sequence[int]) -> None:
+    def run(self, graph: int, inputs: Sequence[int | Array], outputs: Sequence[int], origin: object = None) -> None:
         """Stores a graph's results in tensors, as if all at once after it has read its inputs.
 
         An array among the inputs exists only for this run. An output may be one of the inputs.
@@ -107,7 +122,7 @@ class Request:
                 ids.append(temporaries[-1])
                 self.write(temporaries[-1], value)
         encoded = words(COMMAND_RUN, graph, len(ids), *ids, len(outputs), *outputs, len(inline)) + b"".join(inline)
-        self.commands.append(Command(COMMAND_RUN, graph, encoded, tuple(outputs)))
+        self.commands.append(Command(COMMAND_RUN, graph, encoded, tuple(outputs), origin=origin))
         self.free(temporaries)
 
     def read(self, tensor: int) -> None:

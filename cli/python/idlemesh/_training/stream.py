@@ -21,11 +21,12 @@ from .._checkpoint.download import state_files
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, JobStatus, Quote
 from .._client.parts import PART_LABEL, RUN_LABEL, Part, has_finished, part_of
+from .._client.warm_up import compiling_runner
 from . import saved_tensors
 from .epochs import Schedule
 from .job_files import TrainingJob
 from .preparation import Preparation
-from .submission import compiling_runner, quote_job, submit_job, warn_of_quote
+from .submission import quote_job, submit_job, warn_of_quote
 
 # A part ends at a size, or after a time of preparation. Both start small so that training begins soon, and double with
 # each part, because the state passes through the gateway between two parts.

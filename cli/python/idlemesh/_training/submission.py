@@ -1,22 +1,17 @@
 """Turns a training loop into a job: checks its options, writes its files, quotes it and submits it."""
 
 import numbers
-import tempfile
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
-
-import numpy as np
 
 from .._base.errors import Error, InvalidInput, warn
 from .._base.options import labels_of
-from .._client import meshctl
-from .._client.jobs import Quote, quote, submit, submit_command
+from .._client.jobs import Quote, quote, submit
 from .._client.parts import RESUMES_LABEL
-from .._format import onnx
+from .._client.warm_up import compiling_runner, tiny_model
 from .._format.contract import CODE_STORAGE_QUOTA
 from .._format.precision import runner_arguments
 from .epochs import Loop
@@ -108,35 +103,8 @@ def check_options(loop: Loop) -> Quote:
         raise InvalidInput("no_retention erases a run when it is loaded, so it cannot keep checkpoints")
     arguments = runner_arguments(loop.precision)
     # Metering must first compile the runner, but only the runner can tell whether the mesh has the kernels for int8.
-    with _tiny_model(is_metered=bool(arguments)) as (model, inputs):
+    with tiny_model(is_metered=bool(arguments)) as (model, inputs):
         return _unless_refused(loop, quote(model, arguments, inputs=inputs, **_options(loop, {"pool": None})))
-
-
-@contextmanager
-def _tiny_model(is_metered: bool) -> Iterator[tuple[Path, dict[str, Path]]]:
-    """Yields a tiny model with its inputs.
-
-    Without is_metered, the shape of its result depends on the data, which keeps a quote from metering it.
-    """
-    nodes = [
-        onnx.node("Relu", ["x"], ["positive"]),
-        onnx.node("Identity" if is_metered else "NonZero", ["positive"], ["y"]),
-    ]
-    with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
-        model, sample = Path(temporary, "options.onnx"), Path(temporary, "options.npy")
-        onnx.save(model, onnx.graph(nodes, ["y"], {"x": np.dtype(np.float32)}))
-        np.save(sample, np.zeros(1, np.float32))
-        yield model, {"x": sample}
-
-
-@contextmanager
-def compiling_runner() -> Iterator[None]:
-    """Meters a tiny model during the context, because a home's first quote compiles the runner, which takes seconds."""
-    with (
-        _tiny_model(is_metered=True) as (model, inputs),
-        meshctl.meanwhile(*submit_command(model, (), inputs, {"dry_run": True})),
-    ):
-        yield
 
 
 def warn_of_quote(quoted: Quote, steps: int) -> None:

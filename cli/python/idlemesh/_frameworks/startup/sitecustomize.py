@@ -1,6 +1,6 @@
 """Runs at the start of each Python interpreter that a script has started, because this folder is on its PYTHONPATH.
 
-That may be any Python, so this file imports the package only when the process imports PyTorch.
+That may be any Python, so this file imports the package only when the process is about to import PyTorch.
 """
 
 import importlib.machinery
@@ -11,6 +11,11 @@ import sys
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
 _ROOT = os.path.dirname(os.path.dirname(os.path.dirname(_FOLDER)))
 _OLDEST_PYTHON = (3, 14)
+# A module cannot be patched while it is importing PyTorch, so each library that has a patch counts too.
+_LIBRARIES = {
+    *("accelerate", "bitsandbytes", "diffusers", "liger_kernel", "lightning", "lightning_fabric", "peft"),
+    *("pytorch_lightning", "sentence_transformers", "torch", "transformers"),
+}
 
 
 class _Adopter:
@@ -19,7 +24,7 @@ class _Adopter:
     adopts_devices = True
 
     def find_spec(self, name: str, *_: object) -> "importlib.machinery.ModuleSpec | None":
-        if name != "torch":
+        if name not in _LIBRARIES:
             return None
         sys.meta_path.remove(self)
         if _ROOT not in sys.path:

@@ -1,0 +1,220 @@
+"""Keeps a notebook's tensors through the errors that would end a script.
+
+A script is continued by running it again, which a notebook cannot do. Its link therefore keeps a log of the recent
+requests. After any error, the next request stops the job, starts another from the last saved state, and sends the
+requests that this state lacks.
+"""
+
+import tempfile
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from .._base.errors import Error, InsufficientFunds, JobFailed, NotFound
+from .._base.interrupts import breakable
+from .._base.progress import say
+from .._base.tree import Array
+from .._client import meshctl
+from .._client.jobs import PathLike
+from .._format.contract import (
+    COMMAND_DEFINE,
+    COMMAND_FORGET,
+    COMMAND_READ,
+    COMMAND_RUN,
+    HELD_FILE,
+    JOURNAL_FILE,
+    STATE_INTACT,
+)
+from .._format.precision import Precision
+from . import history
+from .budget import Budget
+from .link import Link, RunFailed, Usage
+from .messages import Stamp
+from .request import Command, Request
+from .saved_state import Journal
+
+# meshctl holds no more unsaved requests than this, so the log reaches back to the last snapshot.
+_MAX_LOG_BYTES = 1 << 30
+_COMMAND_BYTES = 512  # This is roughly what Python needs for a command besides its data.
+
+Repair = Callable[[RunFailed | None, Sequence[Command]], list[Command]]
+"""Returns what to send in place of commands that a failure has skipped. It gets the failure with the failed run."""
+
+
+@dataclass
+class _Logged:
+    number: int
+    commands: list[Command]
+    size: int
+
+
+class RecoveringLink(Link):
+    """A link that can be used again after an error or an interrupt. A request that has raised one stays queued."""
+
+    repair: Repair
+
+    def __init__(self, options: Mapping[str, Any], precision: Precision, usage: Usage, budget: Budget) -> None:
+        super().__init__(options, precision, None, usage, budget)
+        self._submitter.stops_when_exhausted = True
+        self._log: deque[_Logged] = deque()
+        self._log_bytes = 0
+        self._repairable: deque[_Logged] = deque()  # The runs of these requests still have their origins.
+        self._definitions: dict[int, Command] = {}
+        self._needs_job = False
+        self._run_failure: RunFailed | None = None
+
+    def renew(self) -> None:
+        """Moves the tensors to a new job at the next request, so that changed options take effect."""
+        self._needs_job = self._requests > 0
+
+    def send(self, request: Request, checksum: int) -> dict[int, Array]:
+        self._require_open()
+        self._requests += 1
+        logged = _Logged(self._requests, request.commands, sum(map(_size, request.commands)))
+        self._definitions |= {x.subject: x for x in logged.commands if x.operation == COMMAND_DEFINE}
+        self._log.append(logged)
+        self._log_bytes += logged.size
+        self._repairable.append(logged)
+        values = self._deliver(logged)
+        self._trim()
+        return values
+
+    def wait(self) -> None:
+        self._require_open()
+        if self._unanswered or self._needs_job:
+            self._deliver(None)
+
+    def close(self, has_succeeded: bool) -> None:
+        """Ends the job and erases its state, which nothing can continue. A sleeping service is not woken for that."""
+        self._log.clear()
+        self._repairable.clear()
+        for job in list(self.usage.running):
+            with suppress(Error):
+                meshctl.run("job", "cancel", "--now", "--", job)
+        super().close(has_succeeded=False)
+        for job in self.usage.jobs[-2:]:  # The last restart has erased those before its source.
+            with suppress(Error):
+                meshctl.run("job", "erase", "--", job)
+
+    def _keep_reply(self, stamp: Stamp, values: dict[int, Array]) -> None:
+        """Keeps nothing, because no other process will continue this run."""
+
+    def _deliver(self, last: _Logged | None) -> dict[int, Array]:
+        """Executes a new request, or waits for the earlier ones if there is none."""
+        while True:
+            try:
+                backlog = [] if last is None else [(last.number, last.commands)]
+                if self._needs_job:
+                    backlog = self._restart()
+                self._needs_job = True
+                values: dict[int, Array] = {}
+                with breakable():
+                    for number, commands in backlog:
+                        values = self._execute(commands, Stamp(number))
+                    if last is None:
+                        self._collect(waits=True)
+                self._needs_job = False
+                return values
+            except RunFailed as failure:
+                self._run_failure = failure
+                if failure.graph < 0:  # No run is at fault, so leaving one out would not help.
+                    raise JobFailed(failure.reason) from None
+            except Error:
+                if self._submitter.is_exhausted:
+                    raise InsufficientFunds("max_total is used up; raise it with idlemesh.attach") from None
+                raise
+
+    def _restart(self) -> list[tuple[int, list[Command]]]:
+        """Starts a job from the last saved state, and returns the requests that it must get, with their numbers."""
+        self._channel = None
+        if self._saved_state is not None:
+            self._saved_state.cleanup()
+        self._saved_state = tempfile.TemporaryDirectory(prefix="idlemesh-")
+        with breakable():
+            state = self._end_and_download(Path(self._saved_state.name))
+        done, changes = self._progress_of(state)
+        backlog = self._requests_after(done, changes)
+        self._unanswered.clear()
+        self._packer.restart()
+        for definition in self._definitions.values():
+            self._packer.note(definition)
+        with breakable():
+            self._channel = self._open(backlog[0][1] if backlog else [], state)
+        return backlog
+
+    def _end_and_download(self, directory: Path) -> dict[str, PathLike]:
+        """Ends the run's jobs, and returns the inputs with their newest state, which are none if they have none."""
+        try:
+            statuses = history.take_over(self.usage)
+        except NotFound:
+            return {}
+        say("idlemesh: moving the tensors to a new job")
+        source = history.download_state(self.usage.id, statuses, directory)
+        if source is None:
+            return {}
+        for older in statuses[statuses.index(source) + 1 :]:  # Each state takes as much of the quota as the model.
+            with suppress(Error):
+                meshctl.run("job", "erase", "--", older["job"])
+        return {name: directory / name for name in (HELD_FILE, JOURNAL_FILE)}
+
+    def _progress_of(self, state: Mapping[str, PathLike]) -> tuple[int, int]:
+        """Returns the number of requests that a state includes, and the number of changes of the next one."""
+        done, changes, condition = 0, 0, STATE_INTACT
+        if state:
+            journal = Journal(Path(state[JOURNAL_FILE]))
+            done = sum(1 for _ in journal.entries())
+            changes, condition = journal.header.changes, journal.header.condition
+        if condition != STATE_INTACT or done + 1 < self._log[0].number:
+            cause = self._run_failure or "the job has ended without saving its last steps"
+            self._failure = JobFailed(f"{cause}; the tensors on the mesh are lost, so restart Python")
+            raise self._failure
+        return done, changes
+
+    def _requests_after(self, done: int, changes: int) -> list[tuple[int, list[Command]]]:
+        """Returns what a state lacks of the log. If the state ends at a failed run, the log is repaired first."""
+        missing = [logged for logged in self._log if logged.number > done]
+        if not missing:
+            return []
+        first = missing[0]
+        positions = [i for i, command in enumerate(first.commands) if command.changes_tensors]
+        start = positions[changes - 1] + 1 if changes else 0
+        failure, self._run_failure = self._run_failure, None
+        # An older state leads to the same failure again, and is then saved right before it.
+        if failure is not None and failure.request == first.number and changes < len(positions):
+            failed = first.commands[positions[changes]]
+            if failed.operation == COMMAND_RUN and failed.subject == failure.graph:
+                self._repair(failure, missing, positions[changes])
+        backlog = []
+        for logged in missing:
+            commands = logged.commands[start if logged is first else 0 :]
+            is_awaited = logged is missing[-1]
+            backlog.append((logged.number, [x for x in commands if is_awaited or x.operation != COMMAND_READ]))
+        return backlog
+
+    def _repair(self, failure: RunFailed, requests: Sequence[_Logged], position: int) -> None:
+        first, *later = requests
+        first.commands[position:] = self.repair(failure, first.commands[position:])
+        for logged in later:
+            logged.commands[:] = self.repair(None, logged.commands)
+        for logged in requests:
+            self._definitions |= {x.subject: x for x in logged.commands if x.operation == COMMAND_DEFINE}
+
+    def _trim(self) -> None:
+        """Forgets the origins of the runs that have succeeded, and the requests that a snapshot must have by now."""
+        oldest = self._unanswered[0] if self._unanswered else self._requests + 1
+        while self._repairable and self._repairable[0].number < oldest:
+            logged = self._repairable.popleft()
+            logged.commands = [x if x.origin is None else x._replace(origin=None) for x in logged.commands]
+        while self._log_bytes - self._log[0].size > _MAX_LOG_BYTES and self._log[0].number < oldest:
+            dropped = self._log.popleft()
+            self._log_bytes -= dropped.size
+            for command in dropped.commands:
+                if command.operation == COMMAND_FORGET:
+                    self._definitions.pop(command.subject, None)
+
+
+def _size(command: Command) -> int:
+    return _COMMAND_BYTES + len(command.encoded) + (0 if command.elements is None else command.elements.nbytes)
