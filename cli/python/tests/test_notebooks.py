@@ -4,10 +4,12 @@ import json
 import subprocess
 import sys
 
+import idlemesh
 import nbformat
 import pytest
 from launching import differences
 from nbclient import NotebookClient
+from processes import until
 
 SET_UP = """
 import json, os, signal, torch
@@ -61,7 +63,8 @@ def test_notebook_keeps_the_model_that_it_would_have_locally(tmp_path):
     cells += [LATE_FAILURE.format(step=2), SHOW, "print(earlier.tolist())", LATE_FAILURE.format(step=0), TRAIN, SHOW]
     local = run_notebook(tmp_path, *cells)
     ending = ["model[2].bias[:2] * 0 + 1", "import idlemesh; idlemesh.attach(max_total=3)"]
-    _, *got, shown, summary = run_notebook(tmp_path, "%load_ext idlemesh", *cells, *ending)
+    ending.append("print(idlemesh.attach().jobs[-1])")
+    _, *got, shown, summary, last_job = run_notebook(tmp_path, "%load_ext idlemesh", *cells, *ending)
     for cell, ours, theirs in zip(cells, got, local, strict=True):
         if theirs.startswith("["):
             assert not list(differences(json.loads(ours), json.loads(theirs))), cell
@@ -70,6 +73,8 @@ def test_notebook_keeps_the_model_that_it_would_have_locally(tmp_path):
     assert local.count("IndexError") == 3 and "KeyboardInterrupt" in local
     assert shown == "tensor([1., 1.], device='cuda:0', grad_fn=<AddBackward0>)"
     assert "batches ran on the mesh" in summary and "jobs: 3" in summary
+    job = idlemesh.Job(last_job.strip())
+    assert until(lambda: job.status()["ended"])
 
 
 REPL = f"""

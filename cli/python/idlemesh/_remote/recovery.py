@@ -31,10 +31,13 @@ from .._format.contract import (
 from .._format.precision import Precision
 from . import history
 from .budget import Budget
+from .chain import ChainChannel
+from .guardian import Guardian
 from .link import Link, RunFailed, Usage
 from .messages import Stamp
 from .request import Command, Request
 from .saved_state import Journal
+from .service import ServiceChannel
 
 # meshctl holds no more unsaved requests than this, so the log reaches back to the last snapshot.
 _MAX_LOG_BYTES = 1 << 30
@@ -63,6 +66,7 @@ class RecoveringLink(Link):
         self._log_bytes = 0
         self._repairable: deque[_Logged] = deque()  # The runs of these requests still have their origins.
         self._definitions: dict[int, Command] = {}
+        self._guardian: Guardian | None = None
         self._needs_job = False
         self._run_failure: RunFailed | None = None
 
@@ -91,13 +95,17 @@ class RecoveringLink(Link):
         """Ends the job and erases its state, which nothing can continue. A sleeping service is not woken for that."""
         self._log.clear()
         self._repairable.clear()
-        for job in list(self.usage.running):
-            with suppress(Error):
-                meshctl.run("job", "cancel", "--now", "--", job)
-        super().close(has_succeeded=False)
-        for job in self.usage.jobs[-2:]:  # The last restart has erased those before its source.
-            with suppress(Error):
-                meshctl.run("job", "erase", "--", job)
+        if self._guardian is not None:
+            self._guardian.close()
+        with suppress(Error):  # The job has been erased, so it may have no status.
+            super().close(has_succeeded=False)
+
+    def _open(self, commands: Sequence[Command], state: Mapping[str, PathLike]) -> ServiceChannel | ChainChannel:
+        channel = super()._open(commands, state)
+        if isinstance(channel, ServiceChannel):
+            self._guardian = self._guardian or Guardian(meshctl.executable())
+            self._guardian.add(self.usage.jobs[-1])
+        return channel
 
     def _keep_reply(self, stamp: Stamp, values: dict[int, Array]) -> None:
         """Keeps nothing, because no other process will continue this run."""
