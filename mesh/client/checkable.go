@@ -107,6 +107,7 @@ func (r Request) servesInParts() bool {
 		name, _, _ := strings.Cut(arg, "=")
 		return name == "-stage" || name == "--stage"
 	})
+	hasOwnKernels := r.Needs.Features&record.FeatureOwnKernels != 0
 	return sniff.ExportsStep(r.Module) ||
-		sniff.VerifiesParts(r.Module) && r.Needs.DeviceCount() == 1 && !r.Pool && !isStage
+		sniff.VerifiesParts(r.Module) && !hasOwnKernels && r.Needs.DeviceCount() == 1 && !r.Pool && !isStage
 }

@@ -18,6 +18,7 @@ const (
 	integers                  // reads of tokens or other indices
 	earlySamples              // samples from before rounding errors have had time to grow
 	lateSamples
+	fuel   // the total that own kernels have reported
 	floats // reads of floats; the binary logarithm of the read's size is added to the group
 )
 
@@ -35,6 +36,8 @@ type Deviation struct {
 	Sketch [1 << sketchBits]float64 `cbor:"3,keyasint"`
 	// Rounding is set in one group, by NoteRounding.
 	Rounding float32 `cbor:"4,keyasint,omitempty"`
+	// Surplus is set by AddFuel. It is the recorded total less the recomputed one.
+	Surplus float64 `cbor:"5,keyasint,omitempty"`
 }
 
 // NoteRounding records that the run has a kernel whose results a control run perturbs by the given relative error.
@@ -67,6 +70,17 @@ func (c Comparison) AddRead(step uint64, recorded, recomputed []byte) {
 		}
 	}
 	c.add(g, step, recorded, recomputed)
+}
+
+// AddFuel compares the fuel in a report of own kernels. The bill follows the total of all reports, so the totals are
+// compared, and only an overstatement counts.
+func (c Comparison) AddFuel(recorded, recomputed uint64) {
+	d := c[fuel]
+	d.Surplus += float64(recorded) - float64(recomputed)
+	d.Sketch[0] += float64(recomputed)
+	d.Distance = math.Pow(max(d.Surplus, 0), 2)
+	d.Norm = math.Pow(d.Sketch[0], 2)
+	c[fuel] = d
 }
 
 func isNormal(word uint32) bool {
@@ -137,6 +151,9 @@ const (
 	// The distance of integers is the root of a count, whose standard deviation is at most about 0.5.
 	integerDrift = 1.25
 	integerFloor = 2.5
+
+	// A rounding error in an input can change the length of an item's loop by far more than that error.
+	fuelShare = 0.01
 )
 
 // Excess returns the largest ratio of a group's distance to what rounding explains, so a trace is within the tolerance
@@ -152,8 +169,11 @@ func (c Comparison) Excess(control Comparison) (worst float64) {
 			}
 		}
 		allowed := floatDrift*drift + floatFloor
-		if g == integers {
+		switch g {
+		case integers:
 			allowed = integerDrift*drift + integerFloor
+		case fuel:
+			allowed += fuelShare * math.Sqrt(d.Norm)
 		}
 		worst = max(worst, math.Sqrt(d.Distance)/(tolerance*math.Sqrt(d.Norm)+allowed))
 	}

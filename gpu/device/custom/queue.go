@@ -282,6 +282,16 @@ func isPossible(encoded operand.Report, launches []launched) bool {
 	return report.MostFuel <= most && report.Fuel <= sum && (report.FirstFault == 0 || item-last.first < last.count)
 }
 
+// CompareFuel returns the fuel in a provider's report, and the fuel that a recomputed report justifies. A fault that
+// did not happen justifies none, because it makes a search repeat the launch.
+func CompareFuel(claimed, recomputed []byte) (billed, justified uint64) {
+	got, want := operand.Report(claimed).Items(), operand.Report(recomputed).Items()
+	if got.FirstFault != 0 && want.FirstFault == 0 {
+		return got.Fuel, 0
+	}
+	return got.Fuel, want.Fuel
+}
+
 // Close runs all that is queued, and frees the queue's buffers. If an item has faulted, the error is a *Fault. The rows
 // and cells of its Map and of all later ones then hold the results of only some items.
 func (q *Queue) Close() error {

@@ -41,6 +41,9 @@ func (r *Runner) VerifiesParts(run Run, c Claim) bool {
 		return false
 	case body.Service && !job.HasParts() || !body.Service && c.Receipt.ExitCode() != 0:
 		return false
+	// Only computing an own kernel shows the fuel that it has used, and the module's parts do not compare that.
+	case job.HasOwnKernels():
+		return false
 	// A tenant that used the names of the protocol could make an honest run look wrong.
 	case setsVariable || slices.ContainsFunc(body.Inputs, func(in record.Input) bool {
 		return strings.HasPrefix(path.Join(inputDir, in.Name), claimedDir)

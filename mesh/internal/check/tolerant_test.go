@@ -94,6 +94,29 @@ func TestTolerantTraceHidesNoCheat(t *testing.T) {
 	}
 }
 
+// One wrong report differs in fewer integers than rounding may change, but it raises the bill.
+func TestTolerantTraceHidesNoInflatedFuel(t *testing.T) {
+	const launches = 2
+	for cheated := range launches + 1 {
+		seen := 0
+		b := inexactBench(t, meshtest.Cheat(meshtest.InflateFuel).When(func(c meshtest.Call) bool {
+			if meshtest.IsCountdown(c) {
+				seen++
+			}
+			return meshtest.IsCountdown(c) && seen == cheated
+		}))
+		b.features = record.FeatureOwnKernels | record.FeatureArrayKernels
+		p, _ := meshtest.Countdown(launches + 1)
+		want := record.CheckSuspect
+		if cheated == 0 {
+			want = record.CheckClose
+		}
+		if v := b.judge(t.Context(), b.body(p), nil); v.Result != want || seen < cheated {
+			t.Errorf("launch %d of %d is inflated: %+v, want %v", cheated, seen, v, want)
+		}
+	}
+}
+
 func TestExactJobHasToleranceOnlyForInexactKernels(t *testing.T) {
 	for op, want := range map[kernel.Op]record.CheckResult{
 		kernel.Gemm: record.CheckFailed, kernel.GemmFast: record.CheckClose,

@@ -148,6 +148,8 @@ func (d mapDevice) Write(b kernel.Buffer, off uint64, p []byte) error {
 }
 
 func (d mapDevice) Read(b kernel.Buffer, off uint64, p []byte) error {
+	d.r.gpu.settling = d.r.spec.Kernels.HasLaunch()
+	defer func() { d.r.gpu.settling = false }()
 	return d.r.life.acc.Read(b, off, p)
 }
 

@@ -76,6 +76,7 @@ type deviceState struct {
 	device    Accelerator // the device without the recorder and the tracer; nil until the guest first uses it
 	cmds      []kernel.Command
 	sent      []byte // raw commands of the current submit call, in guest memory
+	settling  bool   // the current read is that of a launch's report
 	info      kernel.Info
 	more      []kernel.Info // the run's other devices
 	selected  uint32        // index of the current device

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"idlemesh/gpu/device/custom"
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/trace"
@@ -94,6 +95,9 @@ func (d tracedDevice) Read(b kernel.Buffer, off uint64, p []byte) error {
 		recorded := t.required(trace.Read)
 		t.requireExact(recorded, p)
 		t.comparison.AddRead(t.pending.Steps, recorded, p)
+		if t.r.gpu.settling {
+			t.comparison.AddFuel(custom.CompareFuel(recorded, p))
+		}
 		// The guest and the device both continue from the earlier run's values, so that a token that was chosen
 		// differently does not change everything after it. The write fails only for a read-only buffer.
 		copy(p, recorded)
