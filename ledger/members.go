@@ -37,6 +37,18 @@ func (l *Ledger) Mesh() record.Signed[record.Mesh] {
 	return m
 }
 
+// IsOperatorsNode reports whether one of the mesh's operators owns a node.
+func (l *Ledger) IsOperatorsNode(node record.NodeID) (bool, error) {
+	m := l.Mesh().Value
+	release, err := l.acquire()
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	is, err := account.IsOperatorsNode(l.view(), m, node)
+	return is, l.guard.checkRead(err)
+}
+
 // memberChanges returns the number of membership changes in the store.
 func (l *Ledger) memberChanges() (uint32, error) {
 	release, err := l.acquire()

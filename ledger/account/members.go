@@ -1,6 +1,10 @@
 package account
 
-import "idlemesh/ledger/record"
+import (
+	"cmp"
+
+	"idlemesh/ledger/record"
+)
 
 // withCurrentMembers returns a view of the state that uses the members in force. The rules need neither the earlier
 // members nor the position of a change in the log.
@@ -32,6 +36,11 @@ func changeMembers(t entryContext, e record.Entry) (Effects, error) {
 	if err := m.CheckMembership(e); err != nil {
 		return Effects{}, approvalError(err)
 	}
+	if c.Restores {
+		if err := requireLevel(t, record.LevelOperators, "restoring a team"); err != nil {
+			return Effects{}, err
+		}
+	}
 	if err := checkNewOperators(t, c); err != nil {
 		return Effects{}, err
 	}
@@ -62,4 +71,19 @@ func supervises(s State, job Job, key record.NodeID) bool {
 func isGateway(s State, id record.NodeID) bool {
 	_, ok := s.Mesh().Gateway(id)
 	return ok
+}
+
+// IsOperatorsNode reports whether one of a mesh's operators owns a node.
+func IsOperatorsNode(s State, m record.Mesh, node record.NodeID) (bool, error) {
+	of, err := AccountOf(s, node)
+	if err == nil {
+		of, err = payee(s, of)
+	}
+	for _, key := range m.Operators() {
+		operator, errOperator := AccountOf(s, key.ID())
+		if err = cmp.Or(err, errOperator); err != nil || operator == of {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }

@@ -58,3 +58,25 @@ func TestOperatorsNeedATeamAndItsLevel(t *testing.T) {
 		t.Error("too many operators were accepted")
 	}
 }
+
+func TestOnlyAnOperatorRestoresATeam(t *testing.T) {
+	m := newOperatedTeam(t)
+	runSteps(t, m, step{"appoint", now, mint, approve(m, appointing(m, 1, pub(tenant)), mint), nil})
+	appointed := m.mesh.WithMembers(*appointing(m, 1, pub(tenant)).Membership, 0)
+	restoring := func(operator record.PublicKey, edit func(*record.Membership)) record.Entry {
+		c := appointed.Restoration(operator, record.Member{Key: pub(provider), Addr: "192.0.2.8:7117"})
+		edit(&c)
+		return record.Entry{Kind: record.TypeMembership, Membership: &c}
+	}
+	asItIs := func(*record.Membership) {}
+	unmarked := func(c *record.Membership) { c.Restores = false }
+	withFriend := func(c *record.Membership) { c.Operators = append(c.Operators, pub(provider)) }
+	runSteps(t, m,
+		step{"a member", now, provider, approve(m, restoring(pub(provider), asItIs), provider), account.ErrAuthor},
+		step{"the keeper", now, keeper, approve(m, restoring(pub(tenant), asItIs), keeper), account.ErrAuthor},
+		step{"for another operator", now, mint, approve(m, restoring(pub(tenant), asItIs), mint), account.ErrAuthor},
+		step{"as a plain change", now, tenant, approve(m, restoring(pub(tenant), unmarked), tenant), account.ErrAuthor},
+		step{"with a new operator", now, tenant, approve(m, restoring(pub(tenant), withFriend), tenant), account.ErrEntry},
+		step{"the second operator", now, tenant, approve(m, restoring(pub(tenant), asItIs), tenant), nil},
+		step{"the lost mint invites", now, mint, invitation(0, 1), account.ErrAuthor})
+}

@@ -16,8 +16,8 @@ import (
 // A first keeper that has lost its files must rejoin the others instead of founding a second cluster. An empty or older
 // ledger lacks the change, a later backup has a raft index, and a mesh that has finished growing has a larger quorum.
 func (m *Member) foundCluster() error {
-	l, file := m.cfg.Ledger, m.cfg.Mesh.Value.File()
-	if len(file.Keepers) != 1 || file.Keepers[0].Key.ID() != m.id || l.RaftIndex() > 0 {
+	l, founders := m.cfg.Ledger, m.cfg.current().Value.Founding().Keepers
+	if len(founders) != 1 || founders[0].Key.ID() != m.id || l.RaftIndex() > 0 {
 		return nil
 	}
 	last, err := m.logs.LastIndex()
@@ -37,14 +37,15 @@ func (m *Member) foundCluster() error {
 	return l.BeginReplication()
 }
 
-// addsKeeper reports whether the ledger's own entries name a keeper other than the given one.
+// addsKeeper reports whether the ledger's own entries since its latest restoration name a keeper other than the given
+// one.
 func addsKeeper(l *ledger.Ledger, only record.NodeID) (bool, error) {
-	for row, err := range l.Query(context.Background(), ledger.Query{Kind: record.TypeMembership}) {
+	for row, err := range l.Query(context.Background(), ledger.Query{Kind: record.TypeMembership, Reverse: true}) {
 		if err != nil {
 			return false, err
 		}
 		e, err := record.OpenEntry(row.Entry)
-		if err != nil {
+		if err != nil || e.Value.Membership.Restores {
 			return false, err
 		}
 		for _, k := range e.Value.Membership.Keepers {

@@ -29,7 +29,7 @@ func (m *Member) isPeer(r *raft.Raft, id record.NodeID) bool {
 // isNewKeeper reports whether a membership change added the keeper and it has never been a raft server. Such a keeper
 // joins by itself, whereas one that an operator took out of the raft group stays out.
 func (m *Member) isNewKeeper(ctx context.Context, id record.NodeID) bool {
-	if _, founder := m.cfg.Mesh.Value.File().Keeper(id); founder {
+	if _, founder := m.cfg.current().Value.Founding().Keeper(id); founder {
 		return false
 	}
 	s, err := m.stateOf(ctx, id)

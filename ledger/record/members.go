@@ -17,6 +17,8 @@ type Membership struct {
 	Gateways []Gateway `cbor:"5,keyasint"`
 	// Operators lists a team's operators besides the mint. The field requires LevelOperators.
 	Operators []PublicKey `cbor:"6,keyasint,omitempty"`
+	// Restores marks a Mesh.Restoration. The field requires LevelOperators.
+	Restores bool `cbor:"7,keyasint,omitempty"`
 }
 
 // A Gateway is a gateway listed in a Membership.
@@ -138,17 +140,20 @@ func (m Mesh) Extends(older Mesh) bool {
 // Equal reports whether c and d have the same number and members.
 func (c Membership) Equal(d Membership) bool {
 	return c.N == d.N && c.Quorum == d.Quorum && c.Mint == d.Mint && slices.Equal(c.Keepers, d.Keepers) &&
-		slices.Equal(c.Gateways, d.Gateways) && slices.Equal(c.Operators, d.Operators)
+		slices.Equal(c.Gateways, d.Gateways) && slices.Equal(c.Operators, d.Operators) && c.Restores == d.Restores
 }
 
 // CheckMembership verifies that e is a valid next membership change of m, and that a quorum of m's keepers approved
-// it. A change of only a team's operators may instead be approved by one of them.
+// it. A change of only a team's operators may instead be approved by one of them, and a Restoration must be.
 func (m Mesh) CheckMembership(e Entry) error {
 	if e.Kind != TypeMembership || !e.HasBody() {
 		return fmt.Errorf("a %v entry is not a membership change", e.Kind)
 	}
 	if err := e.Membership.Check(m); err != nil {
 		return err
+	}
+	if e.Membership.Restores {
+		return m.checkRestoration(e)
 	}
 	if m.changesOnlyOperators(*e.Membership) && m.isApprovedByOperator(e) {
 		return nil
@@ -190,9 +195,6 @@ func (m Mesh) MinQuorum(keepers int) int {
 	}
 	return keepers/2 + 1
 }
-
-// Replicated reports whether the mesh has ever had more than one keeper. Its keepers then run Raft.
-func (m Mesh) Replicated() bool { return len(m.AllKeepers()) > 1 }
 
 // Check verifies that c is well formed and is the next membership change of m.
 func (c Membership) Check(m Mesh) error {

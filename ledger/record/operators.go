@@ -1,6 +1,7 @@
 package record
 
 import (
+	"crypto"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,6 +31,18 @@ func (m Mesh) changesOnlyOperators(c Membership) bool {
 	same := m.NextMembership()
 	same.Operators = c.Operators
 	return m.Params.Team && same.Equal(c)
+}
+
+// ApproveAsOperator returns the entry of a membership change that one operator may make alone.
+func ApproveAsOperator(m Mesh, c Membership, operator crypto.Signer) (Entry, error) {
+	e := Entry{V: 1, Kind: TypeMembership, Membership: &c}
+	matter, err := Matter(m, e)
+	if err != nil {
+		return e, err
+	}
+	approval, err := Sign(operator, Approval{Matter: matter})
+	e.Idem, e.Approvals = matter, append(e.Approvals, approval)
+	return e, err
 }
 
 // isApprovedByOperator reports whether the only approval of e is an operator's.

@@ -63,6 +63,7 @@ func (c *Client) askMesh(ctx context.Context, id record.NodeID) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { _ = c.fetchMembers(ctx, id) })
+	defer c.noteSuccessors(ctx, id) // It must follow askAddresses, which writes the same file.
 	return askAddresses(ctx, c.endpoint, id, c.Mesh().Value, c.book)
 }
 
@@ -88,7 +89,7 @@ func (c *Client) connectHedged(ctx context.Context) error {
 	done, before := make(chan struct{}), c.Mesh().Value.Gateways
 	hedge := time.AfterFunc(keeperHedge, func() {
 		defer close(done)
-		if c.RefreshMembers(attempt) == nil && !slices.Equal(before, c.Mesh().Value.Gateways) {
+		if c.findMembers(attempt) == nil && !slices.Equal(before, c.Mesh().Value.Gateways) {
 			cancel()
 		}
 	})
@@ -97,7 +98,7 @@ func (c *Client) connectHedged(ctx context.Context) error {
 	if !hedge.Stop() {
 		<-done
 	} else if err != nil {
-		_ = c.RefreshMembers(ctx) // The gateways failed quickly, and their error is the one to report.
+		_ = c.findMembers(ctx) // The gateways failed quickly, and their error is the one to report.
 	}
 	return err
 }

@@ -15,17 +15,10 @@ func (c *Client) SetOperators(ctx context.Context, keys []record.PublicKey) (cha
 	m := c.Mesh().Value
 	next := m.NextMembership()
 	next.Operators = keys
-	e := record.Entry{V: 1, Kind: record.TypeMembership, Membership: &next}
-	matter, err := record.Matter(m, e)
+	e, err := record.ApproveAsOperator(m, next, c.key)
 	if err != nil {
 		return 0, err
 	}
-	approval, err := record.Sign(c.key, record.Approval{Matter: matter})
-	if err != nil {
-		return 0, err
-	}
-	e.Idem = matter
-	e.Approvals = append(e.Approvals, approval)
 	_, err = c.Append(ctx, e)
 	return next.N, err
 }

@@ -25,6 +25,7 @@ type Keeper struct {
 	quorum *replaceableQuorum // the same value as cfg.Quorum
 
 	cosigned cosigned
+	copies   copyList
 	refusal  atomic.Pointer[wire.Error] // set by Suspend
 }
 
@@ -48,7 +49,9 @@ func New(l *ledger.Ledger, c Config) *Keeper {
 	first, q := c.Quorum, new(replaceableQuorum)
 	q.current.Store(&first)
 	c.Quorum = q
-	return &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(q, 0), quorum: q}
+	k := &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(q, 0), quorum: q}
+	k.copies.byNode = map[record.NodeID]wire.LedgerCopy{}
+	return k
 }
 
 // Register registers the keeper's RPC handlers on m.
@@ -67,6 +70,8 @@ func (k *Keeper) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Tile, k.tile)
 	wire.Handle(m, wire.Backup, k.backup)
 	wire.HandleStream(m, wire.Archive, k.archive)
+	wire.Handle(m, wire.CopyHead, k.copyHead)
+	wire.HandleStream(m, wire.Copies, k.listCopies)
 }
 
 // Suspend makes the keeper refuse all appends and current reads from now on, because another node has its key.
@@ -305,14 +310,33 @@ func move(m account.Changed) wire.Move {
 		Credit: m.After.CreditsPosted - m.Before.CreditsPosted, Balance: m.After.Free()}
 }
 
-func (k *Keeper) follow(ctx context.Context, _ wire.Caller, q wire.FollowRequest, send func(wire.Leaf) error) error {
+func (k *Keeper) follow(ctx context.Context, c wire.Caller, q wire.FollowRequest, send func(wire.Leaf) error) error {
+	isRemoved := k.watchRemoval(c)
 	for row, err := range k.ledger.Follow(ctx, ledger.Query{From: q.From}) {
 		if err != nil {
 			return toWireError(err, wire.Internal)
+		}
+		if isRemoved() {
+			return wire.Refuse(wire.Denied, "follow: "+c.ID.Short()+" is no longer a member")
 		}
 		if err := send(wire.Leaf{Index: row.Index, Raw: row.Leaf}); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// watchRemoval returns a function that reports whether a team has removed a caller since its request was admitted.
+func (k *Keeper) watchRemoval(c wire.Caller) func() bool {
+	wasMember := false
+	if k.cfg.Mesh.Value.Params.Team && c.Roles&(wire.Gateway|wire.Keeper|wire.Operator) == 0 {
+		wasMember, _ = k.ledger.Admitted(c.ID) // A witness is admitted by the mesh file instead.
+	}
+	return func() bool {
+		if !wasMember {
+			return false
+		}
+		isMember, err := k.ledger.Admitted(c.ID)
+		return err == nil && !isMember
+	}
 }

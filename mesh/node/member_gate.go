@@ -9,9 +9,8 @@ import (
 )
 
 const (
-	// memberTTL is how long the keepers' word that a key is a member holds. Only a node loses its membership, when its
-	// owner releases it.
-	memberTTL = 10 * time.Minute
+	// memberTTL is how long the keepers' word that a key is a member holds, and so how long a removed member can ask on.
+	memberTTL = 10 * time.Second
 	// admissionTimeout limits the wait for the keepers when their word is renewed.
 	admissionTimeout = time.Second
 )

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"sync"
 	"time"
 
 	"idlemesh/ledger"
@@ -41,12 +42,32 @@ func (n *Node) pollMembers(ctx context.Context) error {
 			return n.view.Fetch(ctx, n.endpoint, id)
 		})
 		cancel()
+		if wire.Is(err, wire.Unavailable) || errors.Is(err, context.DeadlineExceeded) {
+			n.findSuccessor(ctx)
+		}
 		if errors.Is(err, record.ErrNewer) || errors.As(err, new(*fs.PathError)) {
 			n.cfg.Log.Warn("cannot update the membership chain", "err", err)
 			every = time.Minute
 		}
 		if !delay.Sleep(ctx, every) {
 			return nil
+		}
+	}
+}
+
+// findSuccessor looks for the chain of a restored team: in the home, where a command may have stored it, and then on
+// the operators' nodes.
+func (n *Node) findSuccessor(ctx context.Context) {
+	if _, chain, _ := wire.ReadChain(n.cfg.Members, n.mesh); chain != nil {
+		_ = n.view.Accept(chain) // The next poll reports a file that cannot be used.
+	}
+	ctx, cancel := context.WithTimeout(ctx, membersTimeout)
+	defer cancel()
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	for _, id := range n.cfg.Network.Book.Successors() {
+		if id != n.ID() {
+			asking.Go(func() { _ = n.view.Fetch(ctx, n.endpoint, id) })
 		}
 	}
 }

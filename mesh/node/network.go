@@ -24,6 +24,8 @@ type Network struct {
 	// Book is an address book with additional addresses of gateways and keepers. The node shares the book's addresses
 	// with its peers, and adds the addresses that the peers share in return.
 	Book address.Book
+	// Own, if not nil, returns the addresses at which a team would reach this node if it became a keeper.
+	Own func() []string
 	// TCP lists additional addresses to listen on, such as ":443".
 	TCP []string
 	// Proxy selects the proxy for TCP connections, like http.ProxyFromEnvironment.

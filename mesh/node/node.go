@@ -180,7 +180,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	n.cfg.Now, n.runs = n.clock.Now, append(n.runs, n.watchClock)
 	for _, step := range []func() error{
 		n.connect, n.openBlobs, n.openKeeper, n.openChecker, n.openGateway, n.openAuditor, n.openProvider,
-		n.openWitness, n.openPaths, n.exportStatus,
+		n.openWitness, n.openCopy, n.openPaths, n.exportStatus,
 	} {
 		if err := step(); err != nil {
 			n.close()
@@ -195,6 +195,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	wire.Handle(&n.mux, wire.MeshFile, n.meshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
 	wire.Handle(&n.mux, wire.Members, n.memberChain)
+	wire.Handle(&n.mux, wire.OfferMembers, n.acceptMembers)
 	if c.Opened != nil {
 		c.Opened(n)
 	}

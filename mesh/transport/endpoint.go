@@ -225,15 +225,20 @@ func moveToFront(addr net.Addr, others []net.Addr) []net.Addr {
 	return list
 }
 
-// LearnMesh adds addresses for the gateways and keepers of mesh m. The addresses in the given map (host:port, best
-// first) are tried before the address in the mesh file.
+// LearnMesh adds addresses for the gateways and keepers of mesh m, and for all nodes in the given map. The latter
+// (host:port, best first) are tried before the address in the mesh file.
 func (e *Endpoint) LearnMesh(m record.Mesh, known map[record.NodeID][]string) {
+	learn := func(id record.NodeID, addr string) {
+		if addr != "" && id != e.id {
+			e.Learn(id, Host(addr))
+		}
+	}
 	for _, x := range slices.Concat(m.Gateways, m.Keepers) {
-		id := x.Key.ID()
-		for _, addr := range slices.Backward(append(slices.Clip(known[id]), x.Addr)) {
-			if addr != "" && id != e.id {
-				e.Learn(id, Host(addr))
-			}
+		learn(x.Key.ID(), x.Addr)
+	}
+	for id, addrs := range known {
+		for _, addr := range slices.Backward(addrs) {
+			learn(id, addr)
 		}
 	}
 }

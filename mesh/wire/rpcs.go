@@ -289,3 +289,13 @@ var (
 	RelayMessage    = RPC[MessageTransfer, TransferReply]{"relay-message", Owner}
 	TransferMessage = RPC[MessageTransfer, TransferReply]{"transfer-message", Anyone | Outsider}
 )
+
+// A team's nodes keep copies of its ledger, from which an operator can restore it.
+var (
+	// CopyHead returns the tree head once the log is longer than the caller's copy, or after a short wait.
+	CopyHead = RPC[CopyRequest, CopyReply]{"copy-head", Anyone}
+	// Copies lists the nodes that have called CopyHead on a keeper since it started.
+	Copies = RPC[CopiesRequest, LedgerCopy]{"copies", Anyone}
+	// OfferMembers gives a membership chain to a node that would not ask for it. The chain must verify.
+	OfferMembers = RPC[MembersReply, Ack]{"offer-members", Anyone | Outsider}
+)

@@ -58,6 +58,7 @@ func (t commands) meshCommand() *cli.Command {
 			Name: "keeper", Usage: "Manage the keepers that replicate the ledger", Subcommands: t.keeperCommands(),
 		},
 		t.meshStatusCommand(),
+		t.meshRestoreCommand(),
 		t.gatewayCommand(),
 		t.mintCommand(),
 		t.memberCommand(),

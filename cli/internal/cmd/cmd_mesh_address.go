@@ -83,15 +83,15 @@ func parseOwnAddress(s string) (string, error) {
 	return addr, err
 }
 
-// firstAddresses returns the addresses of a new mesh's gateway: the value of --addr if set, or else this machine's
-// network addresses.
+// firstAddresses returns the addresses of a new or restored mesh's gateway: the value of --addr if set, or
+// else this machine's network addresses.
 func firstAddresses(c *cli.Context) ([]string, error) {
 	if !c.IsSet("addr") {
 		return address.Local(), nil
 	}
 	addr, err := parseOwnAddress(c.String("addr"))
 	if err != nil {
-		return nil, term.Usage("", "mesh init: --addr: %v", err)
+		return nil, term.Usage("", "%s--addr: %v", term.Prefix(term.CommandName(c)), err)
 	}
 	return []string{addr}, nil
 }

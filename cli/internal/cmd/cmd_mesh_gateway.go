@@ -23,7 +23,7 @@ func (t commands) gatewayCommand() *cli.Command {
 			Action:      term.NoOperands(t.gatewayList),
 		},
 		{
-			Name: "add", ArgsUsage: "KEY@HOST:PORT",
+			Name: "add", ArgsUsage: "NODE[@HOST:PORT] | KEY@HOST:PORT",
 			Usage: "Add a gateway, or change its address or region, with the approval of a quorum of keepers",
 			Flags: append(ledgercmd.ApprovalFlags(),
 				&cli.StringFlag{Name: "region", Usage: "`REGION` of the gateway, such as eu-de"}),
@@ -42,7 +42,11 @@ func (t commands) gatewayCommand() *cli.Command {
 }
 
 func (t commands) gatewayAdd(c *cli.Context, args []string) error {
-	x, err := parseMember(c, args[0])
+	added, err := spellOutMember(c, args[0], func(record.Mesh) []record.Member { return nil })
+	if err != nil {
+		return err
+	}
+	x, err := parseMember(c, added)
 	if err != nil {
 		return err
 	}

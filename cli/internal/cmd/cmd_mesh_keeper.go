@@ -66,13 +66,17 @@ func (t commands) keeperCommands() []*cli.Command {
 			Action:      term.NoOperands(t.keeperList),
 		},
 		{
-			Name: "add", ArgsUsage: "KEY@HOST:PORT | NODE", Flags: keeperKeyFlags(),
-			Usage: "Add a new keeper by quorum, or return the keeper NODE to the Raft group (run this on a keeper)",
-			Description: "meshctl mesh keeper add KEY@192.0.2.8:7117 --approve --approval FILE\n" +
-				"meshctl mesh keeper add NODE",
+			Name: "add", ArgsUsage: "NODE[@HOST:PORT] | KEY@HOST:PORT", Flags: keeperKeyFlags(),
+			Usage: "Make a team's node or a new key a keeper, or return a keeper to the Raft group (run this on a keeper)",
+			Description: "meshctl mesh keeper add bob\n" +
+				"meshctl mesh keeper add KEY@192.0.2.8:7117 --approve --approval FILE",
 			Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
-				if strings.Contains(args[0], "@") {
-					return t.changeKeeperKeys(c, nil, &args[0])
+				added, err := spellOutMember(c, args[0], func(m record.Mesh) []record.Member { return m.Keepers })
+				if err != nil {
+					return err
+				}
+				if strings.Contains(added, "@") {
+					return t.changeKeeperKeys(c, nil, &added)
 				}
 				return t.changeKeepers(c, args, func(ids []record.NodeID) []memberChange {
 					return []memberChange{{ids[0], false}}

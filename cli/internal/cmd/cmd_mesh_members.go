@@ -109,7 +109,8 @@ func (t commands) changeMembers(c *cli.Context, added *record.PublicKey, edit me
 			return err
 		}
 		if added != nil {
-			fmt.Fprintf(t.Err, "on the new node, run: meshctl node run %s --join %s\n",
+			fmt.Fprintln(t.Err, "a member's node that runs without role flags takes the new role by itself")
+			fmt.Fprintf(t.Err, "on any other, run: meshctl node run %s --join %s\n",
 				roleFlags(cl.Mesh().Value, *added), term.ShellWord(joinAddress(c, cl)))
 		}
 		return nil

@@ -64,9 +64,24 @@ func (t commands) printHealth(c *cli.Context, r meshhealth.Report) error {
 		if r.CheckLimit != nil {
 			fmt.Fprint(t.Out, checkLimitText(*r.CheckLimit))
 		}
+		fmt.Fprint(t.Out, lossText(r))
 		fmt.Fprintln(t.Out)
 	}
 	return term.List(t.Terminal, c, r.Members, memberColumns())
+}
+
+// lossText says what the loss of each machine would cost.
+func lossText(r meshhealth.Report) string {
+	var text strings.Builder
+	text.WriteString("if a machine is lost:\n")
+	for _, m := range r.Members {
+		fmt.Fprintf(&text, "  %s: %s\n", m.ID.Short(), m.Loss)
+	}
+	text.WriteString("  any other: its tasks go on elsewhere, from their last snapshots\n")
+	if n := len(r.Copies); n > 0 {
+		fmt.Fprintf(&text, "copies of the ledger: on %d other %s\n", n, humanize.Plural(n, "machine"))
+	}
+	return text.String()
 }
 
 // checkLimitText says which tasks a mesh cannot check, and what would change that.

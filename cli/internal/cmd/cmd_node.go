@@ -27,6 +27,7 @@ import (
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/provider"
+	"idlemesh/mesh/transport/address"
 	"idlemesh/sandbox"
 )
 
@@ -348,6 +349,7 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err != nil {
 		return err
 	}
+	followsMesh := !cfg.Gateway && !cfg.Keeper && !cfg.Provider && !cfg.Witness
 	if resolveRoles(&cfg, key.ID(), m.Value) != nil { // The node may have been added since this home last connected.
 		m = u.Refreshed(c.Context, m)
 	}
@@ -371,10 +373,14 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 		cfg.Listen = localnode.Listen(u.Home, key.ID(), m.Value)
 	}
 	cfg.Network.Book, cfg.Network.Proxy = localnode.AddressBook(u.Home), http.ProxyFromEnvironment
+	cfg.Network.Own = address.Local
 	cfg.Members = localnode.MembersFile(localnode.MeshFile(u.Home))
 	s, err := lockNode(c.Context, localnode.NodeBase(u.Home), 0)
 	if err != nil {
 		return err
+	}
+	if err := localnode.RetireReplacedLedger(u.Home, m, key.ID(), time.Now()); err != nil {
+		return errors.Join(err, s.Release())
 	}
 	cfg.Operator, cfg.Gauge = u.Key.ID(), startupBenchTime
 	cfg.Machine = new(provider.LocalMachine)
@@ -390,6 +396,9 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	}
 	if err := s.Announce(holderOf(c, localnode.Loopback(r.Addr()), r.ID())); err != nil {
 		return errors.Join(err, r.Stop())
+	}
+	if followsMesh {
+		r.HasNewRoles = localnode.WatchRoles(u.Home, m, key.ID())
 	}
 	return t.serve(c, r, cfg, 0)
 }
@@ -474,6 +483,9 @@ func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, id
 			return localnode.Explain(r.Stop(), c)
 		case <-policyTick.C:
 			policyWatch.Look()
+			if r.HasNewRoles != nil && r.HasNewRoles() {
+				return cmp.Or(r.Stop(), errNewRoles)
+			}
 		case now := <-tick.C:
 			if since, free := r.Idle(); idle > 0 && free && now.Sub(since) >= idle {
 				c.Log.Info("stopped: idle", "for", idle)

@@ -26,8 +26,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A supervisor wraps the node for `node run`. It chooses the device, restarts the node when a GPU becomes available
-// or the ledger was restored, and drains the node before stopping it.
+// A supervisor wraps the node for `node run`. It chooses the device, restarts the node when a GPU becomes available,
+// its roles change or the ledger was restored, and drains the node before stopping it.
 type supervisor struct {
 	t    commands
 	c    *cli.Context
@@ -153,11 +153,13 @@ func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (nex
 	return next, err
 }
 
+var errNewRoles = errors.New("the mesh has changed its roles")
+
 // runWithRestarts runs the node again whenever it asks for a restart. Cancelling ctx during a restart is a normal stop,
 // so that a service manager does not record a failure.
 func (s supervisor) runWithRestarts(ctx context.Context, runNode func() error) error {
 	err := runNode()
-	for errors.Is(err, node.ErrRestart) {
+	for errors.Is(err, node.ErrRestart) || errors.Is(err, errNewRoles) {
 		if !delay.Sleep(ctx, time.Second) {
 			s.log.Info("stopped")
 			return nil

@@ -59,6 +59,8 @@ type Running struct {
 	cancel context.CancelFunc
 	Done   chan struct{} // closed after the node has stopped and Err is set
 	Err    error
+	// HasNewRoles is set if the node's roles follow the mesh. See WatchRoles.
+	HasNewRoles func() bool
 
 	stopAlerts func()
 }

@@ -28,7 +28,10 @@ for loader in AutoModel, AutoTokenizer:
 `
 
 // A team runs commands as people do, and fails the test if any of their output speaks of money.
-type team struct{ network }
+type team struct {
+	network
+	invitation string
+}
 
 // TestTeam follows the README's commands for a team, on three hosts and without any further flag.
 func TestTeam(t *testing.T) {
@@ -42,6 +45,10 @@ func TestTeam(t *testing.T) {
 			m.lookAround(job)
 			m.browse(job)
 		})
+	})
+	t.Run("first-machine-is-lost", func(t *testing.T) {
+		proctest.Need(t, "script")
+		inTeam(t, team.loseFirstMachine)
 	})
 	t.Run("distilbert", func(t *testing.T) {
 		proctest.NeedPython(t, "torch", "transformers", "accelerate")
@@ -65,16 +72,51 @@ func TestTeam(t *testing.T) {
 func inTeam(t *testing.T, test func(team)) {
 	proctest.Need(t, "sysctl")
 	proctest.Isolate(t, func() {
-		m := team{newNetwork(t)}
+		m := team{network: newNetwork(t)}
 		m.say(gateway, "mesh", "init", "--team")
 		m.StartNode(gateway)
-		invitation := m.Retry(gateway, "mesh", "invite", "--uses", "10")
-		m.StartNode(provider, "--join", invitation)
-		m.say(tenant, "mesh", "join", invitation)
+		m.invitation = m.Retry(gateway, "mesh", "invite", "--uses", "10")
+		m.StartNode(provider, "--join", m.invitation, "--name", "bob")
+		m.say(tenant, "mesh", "join", m.invitation, "--name", "ann")
 		m.AwaitLog(provider, "shared with the team")
 		test(m)
 		m.wantNoMoney("the logs", m.LogOf(gateway)+m.LogOf(provider))
 	})
+}
+
+// loseFirstMachine follows team.md: the operator ends a job and removes its member, and another restores the team.
+func (m team) loseFirstMachine() {
+	const leaver, returner, colleague = tenant + ".eve", tenant + ".eve-again", tenant + ".carl"
+	m.Run(leaver, "mesh", "join", m.invitation, "--name", "eve")
+	m.Run(colleague, "mesh", "join", m.invitation, "--name", "carl")
+	m.StartNode(colleague)
+	m.say(gateway, "mesh", "operator", "add", "bob")
+	job := m.Run(leaver, "submit", "echo", "--service", "-o", "name")
+	m.AwaitOutput(job+` +eve +running`, tenant, "job", "list", "--all")
+	m.say(gateway, "job", "cancel", job, "--reason", "the lecture needs the GPU")
+	m.AwaitOutput("the lecture needs the GPU", leaver, "job", "get", job)
+	m.say(gateway, "mesh", "member", "remove", "eve", "--reason", "has left the lab")
+	m.fails(4, "", leaver, "submit", "hello")
+	m.fails(4, "", returner, "mesh", "join", m.invitation)
+	m.say(tenant, "submit", "hello")
+	earlier := m.Run(tenant, "job", "get", "-o", "name")
+	m.Match(m.say(tenant, "mesh", "status"), "until an operator runs meshctl mesh restore on "+m.NodeID(provider)[:12])
+
+	m.StopNode(gateway, os.Kill)
+	m.Check(os.RemoveAll(m.Path(gateway)))
+	m.ip(gateway, "link set eth0 down")
+	m.say(provider, "mesh", "restore")
+	m.Match(m.Retry(tenant, "submit", "hello"), "(?i)hello")
+	m.Match(m.Retry(tenant, "submit", "hello", "--node", "carl"), "(?i)hello")
+	m.Match(m.say(tenant, "ledger", "query", "--job", earlier), `\bjob\b`, `\bsettle\b`)
+	m.Match(m.say(tenant, "mesh", "member", "list"), "ann", "bob", "carl")
+	m.say(tenant, "ledger", "verify")
+	m.fails(4, "", leaver, "submit", "hello")
+	m.Match(m.say(provider, "mesh", "invitation", "list"), "revoked")
+
+	m.AwaitOutput("copies of the ledger: on 1 other", provider, "mesh", "status")
+	m.say(provider, "mesh", "keeper", "add", "carl")
+	m.AwaitOutput(`votes`, provider, "mesh", "keeper", "list")
 }
 
 func (m team) wantNoMoney(source, text string) string {

@@ -27,6 +27,8 @@ type Book string
 type nodeAddrs struct {
 	Joined []string `json:"joined_by,omitempty"` // addresses that have worked from this machine
 	Told   []string `json:"told,omitempty"`      // addresses announced by the node's operator
+	// Successor has the addresses at which an operator's node would listen if it restored a team.
+	Successor []string `json:"successor,omitempty"`
 }
 
 // read loads the book. A missing or corrupt file counts as empty, because its contents will be learned again.
@@ -42,7 +44,7 @@ func (b Book) read() map[record.NodeID]nodeAddrs {
 func (b Book) All() map[record.NodeID][]string {
 	all := map[record.NodeID][]string{}
 	for id, p := range b.read() {
-		all[id] = normalize(slices.Concat(p.Joined, p.Told), maxJoined+Max)
+		all[id] = normalize(slices.Concat(p.Joined, p.Told, p.Successor), maxJoined+Max)
 	}
 	return all
 }
@@ -66,6 +68,25 @@ func (b Book) Joined(id record.NodeID, addr string) error {
 // Tell replaces the addresses that the node has announced for itself.
 func (b Book) Tell(id record.NodeID, addrs []string) error {
 	return b.update(id, func(p *nodeAddrs) { p.Told = normalize(addrs, Max) })
+}
+
+// AddSuccessors records the nodes on which an operator could restore a team.
+func (b Book) AddSuccessors(addrs map[record.NodeID][]string) error {
+	var errs []error
+	for id, list := range addrs {
+		errs = append(errs, b.update(id, func(p *nodeAddrs) { p.Successor = normalize(list, Max) }))
+	}
+	return errors.Join(errs...)
+}
+
+// Successors returns the nodes that AddSuccessors has recorded.
+func (b Book) Successors() (ids []record.NodeID) {
+	for id, p := range b.read() {
+		if len(p.Successor) > 0 {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // Merge stores addresses received from a gateway or keeper of mesh m. The sender is authoritative for its own

@@ -32,6 +32,8 @@ type Report struct {
 	// Findings says why the mesh is not healthy, the most serious reason first.
 	Findings []Finding `json:"findings"`
 	Members  []Member  `json:"members"`
+	// Copies lists the other nodes that have a team's ledger.
+	Copies []Copy `json:"copies"`
 	// Unchecked counts the results that the gateways could not check since they started, by cause.
 	Unchecked map[string]uint64 `json:"unchecked"`
 	// CheckLimit says which tasks the mesh cannot check, according to the gateway that can check the least. It is nil if
@@ -61,6 +63,8 @@ type Member struct {
 	ClockAhead record.Millis `json:"clock_ahead_ms"`
 	// Health is nil for a release that does not report it.
 	Health *wire.HealthReply `json:"health,omitempty"`
+	// Loss says what it would cost to lose the member's machine for good. It is set for a member that is down too.
+	Loss string `json:"loss"`
 
 	notRun     []string // roles for which the mesh lists the node, but which it does not run
 	nonVoter   bool
@@ -88,6 +92,7 @@ func Check(ctx context.Context, cl *client.Client) Report {
 	var (
 		asked    sync.WaitGroup
 		seats    []wire.KeeperInfo
+		copies   []Copy
 		errFresh error
 	)
 	for i := range members {
@@ -101,14 +106,16 @@ func Check(ctx context.Context, cl *client.Client) Report {
 			}
 		}
 	})
+	asked.Go(func() { copies = copiesOf(ctx, cl) })
 	asked.Wait()
 	for _, k := range seats {
 		if i := slices.IndexFunc(members, func(x Member) bool { return x.ID == k.ID }); i >= 0 && members[i].Up {
 			members[i].Leads, members[i].nonVoter = k.Leads, !k.Votes
 		}
 	}
-	r := Report{Mesh: m.Name, Members: members, Unchecked: map[string]uint64{}}
-	for _, x := range members {
+	r := Report{Mesh: m.Name, Members: members, Copies: copies, Unchecked: map[string]uint64{}}
+	for i, x := range members {
+		members[i].Loss = lossOf(m, x, members, copies)
 		for cause, n := range x.unchecked {
 			r.Unchecked[cause] += n
 		}

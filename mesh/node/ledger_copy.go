@@ -1,0 +1,148 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"idlemesh/ledger"
+	"idlemesh/ledger/record"
+	"idlemesh/ledger/tree"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/wire"
+)
+
+// CopyDir is the directory, in that of a team's node, which holds its ledger.Copy.
+const CopyDir = "copy"
+
+const (
+	// copyPause lets a busy ledger's entries gather, so that a member's disk syncs at most a few times in a second.
+	copyPause = 500 * time.Millisecond
+	// copyRetry is the pause after an error.
+	copyRetry = 5 * time.Second
+	// formerKeeperPoll is how often a restored team's keeper tells the former ones about itself.
+	formerKeeperPoll = 15 * time.Second
+)
+
+// openCopy lets a team survive its keepers. Every other node copies the ledger.
+func (n *Node) openCopy() error {
+	switch {
+	case !n.mesh.Value.Params.Team:
+	case n.cfg.Keeper:
+		n.runs = append(n.runs, n.tellFormerKeepers)
+	default:
+		c := &copier{n: n, keepers: wire.KeepersOf(n.mesh.Value, n.picker, n.ID())}
+		n.runs = append(n.runs, c.run)
+	}
+	return nil
+}
+
+// A copier keeps a node's copy of the ledger up to date.
+type copier struct {
+	n          *Node
+	keepers    *wire.Keepers
+	copy       *ledger.Copy // nil until it has been opened
+	successors map[record.NodeID][]string
+}
+
+func (c *copier) dir() string { return filepath.Join(c.n.cfg.Dir, CopyDir) }
+
+func (c *copier) run(ctx context.Context) error {
+	defer c.close()
+	var logged string
+	for pause := time.Duration(0); delay.Sleep(ctx, pause); {
+		err := c.catchUp(ctx)
+		if errors.Is(err, ledger.ErrDiverged) || errors.Is(err, ledger.ErrCorrupt) {
+			err = c.startOver(err)
+		}
+		pause = copyPause
+		if err != nil {
+			pause = copyRetry
+		}
+		// The node reports unreachable keepers elsewhere, and new keepers' heads verify once it has their chain.
+		_, isRemote := errors.AsType[*wire.Error](err)
+		if err != nil && !isRemote && !errors.Is(err, tree.ErrHead) && ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			c.n.cfg.Log.Warn("cannot copy the team's ledger", "err", err)
+		}
+	}
+	return nil
+}
+
+func (c *copier) close() {
+	if c.copy != nil {
+		_ = c.copy.Close() // Every write has been synced.
+	}
+	c.copy = nil
+}
+
+// startOver moves the copy aside. It deletes nothing, because the copy may hold entries that the keepers have lost.
+func (c *copier) startOver(why error) error {
+	c.close()
+	aside := c.dir() + c.n.cfg.Now().UTC().Format(".20060102T150405.000Z")
+	c.n.cfg.Log.Warn("copying the team's ledger anew", "why", why, "old", aside)
+	return os.Rename(c.dir(), aside)
+}
+
+func (c *copier) catchUp(ctx context.Context) (err error) {
+	if c.copy == nil {
+		if c.copy, err = ledger.OpenCopy(c.dir()); err != nil {
+			return err
+		}
+	}
+	q := wire.CopyRequest{Size: c.copy.Size(), Key: c.n.key.PublicKey()}
+	if own := c.n.cfg.Network.Own; own != nil {
+		q.Addrs = own()
+	}
+	rep, err := wire.Ask(ctx, c.keepers, wire.CopyHead, q)
+	if err != nil {
+		return err
+	}
+	if !maps.EqualFunc(rep.Successors, c.successors, slices.Equal) {
+		if err := c.n.cfg.Network.Book.AddSuccessors(rep.Successors); err != nil {
+			return err
+		}
+		c.successors = rep.Successors
+	}
+	head, err := tree.Open(rep.Head.Note, c.n.view.Mesh())
+	if err != nil {
+		return err
+	}
+	return c.copy.Extend(head, func(yield func([]byte, error) bool) {
+		for leaf, err := range wire.AskStream(ctx, c.keepers, wire.Follow, wire.FollowRequest{From: q.Size}) {
+			if !yield(leaf.Raw, err) {
+				return
+			}
+		}
+	})
+}
+
+// tellFormerKeepers gives the membership chain to the keepers that a restoration has replaced. One that comes back
+// would otherwise go on with its own ledger, for the members who still know only it.
+func (n *Node) tellFormerKeepers(ctx context.Context) error {
+	if n.current().Founding().MemberChanges() == 0 {
+		return nil
+	}
+	for on := true; on; on = delay.Sleep(ctx, formerKeeperPoll) {
+		m := n.current()
+		chain, _ := n.view.Chain()
+		for _, k := range m.AllKeepers()[len(m.Keepers):] {
+			n.endpoint.LearnMesh(record.Mesh{Keepers: []record.Member{k}}, n.cfg.Network.Book.All())
+			short, cancel := context.WithTimeout(ctx, membersTimeout)
+			_, _ = wire.Call(short, n.endpoint, k.Key.ID(), wire.OfferMembers, wire.MembersReply{Chain: chain})
+			cancel()
+		}
+	}
+	return nil
+}
+
+func (n *Node) acceptMembers(_ context.Context, _ wire.Caller, q wire.MembersReply) (wire.Ack, error) {
+	if err := n.view.Accept(q.Chain); err != nil {
+		return wire.Ack{}, wire.Refuse(wire.Invalid, "offer-members: "+err.Error())
+	}
+	return wire.Ack{}, nil
+}
