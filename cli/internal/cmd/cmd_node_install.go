@@ -19,6 +19,7 @@ import (
 	"idlemesh/cli/internal/service"
 	"idlemesh/cli/internal/term"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
 )
 
 // serviceDrain is how long a stopping service waits for its tasks to finish. It must be shorter than two minutes,
@@ -93,9 +94,12 @@ func (t commands) showService(c *cli.Context, v serviceView) error {
 
 // nodeService describes the OS service that runs `meshctl node run` with the given home directory.
 func nodeService(program, home string, drain time.Duration) service.Service {
+	m, _, _ := localnode.JoinedMesh(home) // The node reports a damaged mesh file.
+	key, hasKey := localnode.ExistingKey(localnode.NodeKeyFile(home))
 	return service.Service{
 		Program: program, Home: home, Drain: drain,
-		Args: []string{"--home", home, "node", "run", "--drain", drain.String()},
+		Yields: !hasKey || wire.RolesIn(m.Value, key.ID())&(wire.Gateway|wire.Keeper) == 0,
+		Args:   []string{"--home", home, "node", "run", "--drain", drain.String()},
 	}
 }
 

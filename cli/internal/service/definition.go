@@ -97,6 +97,9 @@ func (s Service) Unit() string {
 		order = "Wants=network-online.target\nAfter=network-online.target nvidia-persistenced.service\n"
 		settings, target = "User="+strings.ReplaceAll(s.Account, "%", "%%")+"\n", "multi-user.target"
 	}
+	if s.System && s.Yields { // Priorities count only within a cgroup, and the desktop is in another top-level one.
+		settings += "Slice=-.slice\nCPUWeight=5\n"
+	}
 	for _, e := range s.Env {
 		settings += "Environment=" + quote(e) + "\n"
 	}

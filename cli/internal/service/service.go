@@ -35,6 +35,7 @@ type Service struct {
 	Env     []string      // NAME=VALUE
 	Home    string        // the node's home directory
 	System  bool          // system-wide instead of per-user
+	Yields  bool          // gets the CPU only as far as the desktop leaves it
 	Account string        // user that a system service runs as
 	Drain   time.Duration // how long a stop waits for running tasks
 }
