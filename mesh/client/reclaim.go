@@ -104,15 +104,8 @@ func (j replayedJob) status() wire.JobInfo {
 	s := j.state
 	info := wire.JobInfo{Job: s.ID, Terms: s.Job.Value, Created: j.created, Ended: j.ended, Reason: s.Closed,
 		Spent: s.Spent, Entry: j.index, Added: s.Added}
-	for _, t := range s.Tasks {
-		switch t.Phase {
-		case plan.Done:
-			info.Done++
-		case plan.Leased:
-			info.Running++
-		default:
-			info.Failed++
-		}
+	for shard := range s.Tasks {
+		s.Count(&info, shard, plan.Intent{})
 	}
 	return info
 }

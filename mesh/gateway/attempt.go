@@ -196,7 +196,7 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 	case !preempted:
 		a.err = wire.Refuse(wire.Internal, "the provider: "+cmp.Or(a.end.Text, "the run was lost"))
 	}
-	g.fleet.RecordLoss(a.Lease, a.err)
+	g.recordLoss(a)
 	return finished
 }
 
@@ -217,11 +217,18 @@ func (g *Gateway) recordFailure(ctx context.Context, a *attempt) attemptState {
 	if a.preempted() && a.end.Receipt == nil {
 		a.err = nil // A preempted run is expected to end without a receipt.
 	}
-	g.fleet.RecordLoss(a.Lease, a.err)
+	g.recordLoss(a)
 	if g.settleSavedWork(ctx, a) {
 		return finished
 	}
 	return cutting
+}
+
+// recordLoss counts a failed run against its provider, unless this gateway could not give it its snapshot.
+func (g *Gateway) recordLoss(a *attempt) {
+	if !g.dropDamagedSnapshot(a) {
+		g.fleet.RecordLoss(a.Lease, a.err)
+	}
 }
 
 // endAttempt releases the task's market slot and schedules the job's next step.

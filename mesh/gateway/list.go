@@ -93,21 +93,7 @@ func (j *job) info() wire.JobInfo {
 			i.Err = cmp.Or(taskFailure(n, t.Receipt.Value, j.body.Service), checkFailure(n, t, i.Terms.Check),
 				j.earlierResponsesFailureLocked(n))
 		}
-		switch t.Phase {
-		case plan.Waiting:
-			if !j.plan.IsAsleep() {
-				i.Waiting++
-			}
-		case plan.Leased:
-			i.Running++
-		case plan.Done:
-			i.Done++
-		case plan.Failed:
-			i.Failed++
-		}
-	}
-	if j.endedLocked() { // tasks that were still waiting count as failed
-		i.Waiting, i.Failed = 0, i.Failed+i.Waiting
+		j.plan.Count(&i, n, j.intentLocked())
 	}
 	return i
 }
@@ -158,10 +144,12 @@ func (j *job) taskInfoLocked(shard int) wire.TaskInfo {
 		i.State = "running"
 	case j.plan.IsAsleep():
 		i.State = wire.Asleep
-	case p.Phase != plan.Done && j.plan.Closed == record.ByTenant:
-		i.State = "cancelled"
-	case p.Phase != plan.Done && j.endedLocked():
-		i.State = "failed"
+	default:
+		i.State = cmp.Or(string(j.plan.Outcome(shard, j.intentLocked())), i.State)
 	}
 	return i
+}
+
+func (j *job) intentLocked() plan.Intent {
+	return plan.Intent{Service: j.body.Service, Stopped: j.logged.stopped}
 }

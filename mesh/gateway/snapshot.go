@@ -134,6 +134,30 @@ func (j *job) resumePointLocked(shard uint32) (*record.Snapshot, *storage.Snapsh
 	return &from, &saved
 }
 
+// dropDamagedSnapshot reports whether a run was to resume from a snapshot that the store has found damaged, and that no
+// standby has. The task then starts again. A durable service cannot, because it has answered calls, so it ends.
+func (g *Gateway) dropDamagedSnapshot(a *attempt) bool {
+	if a.From == nil || a.Terms.Replicated() || g.storage.Has([]record.Blob{a.From.Blob}) {
+		return false
+	}
+	j := a.job
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	t := &j.tasks[a.Lease.Value.Shard]
+	if t.snapshot == nil || t.snapshot.Blob.Ref != a.From.Blob.Ref {
+		return false
+	}
+	damage := &wire.Error{Code: wire.Internal, Next: "submit it again, and ask the operator to check that disk",
+		Text: "the snapshot is damaged on the disk of gateway " + g.env.ID.Short()}
+	a.err = damage
+	if a.Terms.IsDurable() {
+		j.abortLocked(damage)
+	} else {
+		t.snapshot = nil
+	}
+	return true
+}
+
 // loadSnapshotsLocked restores the snapshots of a job's unfinished tasks after a restart.
 func (g *Gateway) loadSnapshotsLocked(j *job) {
 	for shard, s := range g.storage.LoadSnapshots(j.ref, j.signed.Value.Shards) {

@@ -1,6 +1,9 @@
 package node_test
 
 import (
+	"bytes"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -98,6 +101,36 @@ func TestSleepEndsWithTheRetention(t *testing.T) {
 		}
 		if _, err := s.c.Call(t.Context(), s.job, nil); !wire.Is(err, wire.NotFound) {
 			t.Errorf("a later call returns %v", err)
+		}
+	})
+}
+
+// damageBlob flips a bit of a small blob, which follows its hash in a segment of a node's store.
+func damageBlob(t *testing.T, n *meshtest.Node, ref record.Ref) {
+	t.Helper()
+	const intoContents = 100
+	for _, path := range orFatal(filepath.Glob(filepath.Join(n.Config.Dir, "blobs", "small", "*")))(t) {
+		segment := orFatal(os.ReadFile(path))(t)
+		if at := bytes.Index(segment, ref[:]); at >= 0 {
+			segment[at+intoContents] ^= 1
+			must(t, os.WriteFile(path, segment, 0o600))
+			return
+		}
+	}
+	t.Fatal("no segment has the blob")
+}
+
+func TestDamagedSnapshotEndsItsServiceAndBlamesNoProvider(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSleeper(t, meshtest.Layout{Keepers: 1, Gateways: 1}, client.Request{})
+		s.m.Sellers[0].Crash() // It has the snapshot too.
+		state := orFatal(s.c.Checkpoints(t.Context(), s.info()))(t)[0].Blob
+		damageBlob(t, s.supervisor(), state.Ref)
+		if _, err := s.c.Call(t.Context(), s.job, nil); !wire.Is(err, wire.NotFound) {
+			t.Errorf("the call returns %v", err)
+		}
+		if info := s.info(); info.Err == nil || !strings.Contains(info.Err.Text, "damaged on the disk of gateway") {
+			t.Errorf("the service is %+v, with the error %v", info, info.Err)
 		}
 	})
 }

@@ -170,6 +170,14 @@ func (i JobInfo) IsAsleep() bool {
 	return i.Ended == 0 && i.Terms.IsDurable() && i.Waiting+i.Running+i.Done+i.Failed == 0
 }
 
+// Cancelled returns the number of an ended job's tasks that were cancelled, before or while they ran.
+func (i JobInfo) Cancelled() uint32 {
+	if i.Ended == 0 {
+		return 0
+	}
+	return i.Terms.Shards - min(i.Terms.Shards, i.Waiting+i.Running+i.Done+i.Failed)
+}
+
 // A TaskInfo is a snapshot of a task's status.
 type TaskInfo struct {
 	Shard   uint32                         `cbor:"1,keyasint"`

@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/term"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
@@ -59,7 +60,7 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 			Next: "call again with --accept-loss, or with accept_loss=True in Python"}
 	}
 	if err != nil {
-		return err
+		return explainEnd(ctx, cl, info.Job, err)
 	}
 	if c.Bool("pipe") {
 		var cancel context.CancelFunc
@@ -72,6 +73,34 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 		return err
 	}
 	return nil
+}
+
+// endPatience is how long a call waits for the gateway to record an end that the provider has reported.
+const endPatience = 5 * time.Second
+
+// explainEnd adds the cause to an error which says only that a service has ended.
+func explainEnd(ctx context.Context, cl *client.Client, job record.Ref, err error) error {
+	if !wire.Is(err, wire.NotFound) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, endPatience)
+	defer cancel()
+	o, errGather := gather(ctx, cl, job, wire.JobEvent{})
+	for errGather == nil && o.info.Ended == 0 && delay.Sleep(ctx, callRetryPause) {
+		o, errGather = gather(ctx, cl, job, wire.JobEvent{})
+	}
+	if errGather != nil || o.info.Ended == 0 {
+		return err
+	}
+	cause := "its module has exited"
+	if o.info.Stopped() {
+		cause = "it was stopped"
+	}
+	if failure := o.failure(); failure != nil {
+		cause = failure.Error()
+	}
+	return &term.Refusal{Status: term.Status(err), Text: err.Error() + ": " + cause,
+		Next: "meshctl job logs " + job.JobID()}
 }
 
 func (t commands) sendCalls(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
@@ -91,7 +120,7 @@ func (t commands) sendCalls(ctx context.Context, c *cli.Context, cl *client.Clie
 	if n := c.Uint("repeat"); c.IsSet("repeat") && (n == 0 || n > maxRepeat) {
 		return term.Usage("", "call: --repeat must be between 1 and %d", maxRepeat)
 	}
-	answered := afterSlowCall(func() { t.Hint("waiting", slowCallText(info, len(data))) })
+	answered := afterSlowCall(func() { t.Hint("waiting", slowCallText(info, whyWaiting(ctx, cl, info), len(data))) })
 	defer answered()
 	call := func() ([]byte, error) {
 		defer answered()
@@ -127,13 +156,27 @@ func afterSlowCall(f func()) (stop func()) {
 	})
 }
 
+// whyWaiting returns what keeps a service from getting a provider now, or "" if nothing does.
+func whyWaiting(ctx context.Context, cl *client.Client, info wire.JobInfo) string {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	why, err := cl.WhyWaiting(ctx, info.Job)
+	if wire.IsUnreachable(err) || errors.Is(err, context.DeadlineExceeded) {
+		return "the gateway does not answer"
+	}
+	return why
+}
+
 // slowCallText says what a call probably waits for, given the job's state before it.
-func slowCallText(info wire.JobInfo, size int) string {
+func slowCallText(info wire.JobInfo, whyWaiting string, size int) string {
 	var reasons []string
 	if info.IsAsleep() {
 		reasons = append(reasons, "waking the service")
 	} else if info.Waiting > 0 && info.Running == 0 {
 		reasons = append(reasons, "the service has no provider yet")
+	}
+	if whyWaiting != "" {
+		reasons = append(reasons, whyWaiting)
 	}
 	if size > sandbox.MaxRequest {
 		reasons = append(reasons, "sending "+humanize.Size(uint64(size)))

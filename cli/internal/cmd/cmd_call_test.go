@@ -46,11 +46,11 @@ func TestOversizedFileIsRefusedUnread(t *testing.T) {
 
 func TestSlowCallNamesItsCause(t *testing.T) {
 	info := wire.JobInfo{Terms: record.Job{Needs: record.Needs{Features: record.FeatureDurable}}}
-	if got := slowCallText(info, 1<<20); !strings.HasPrefix(got, "waking the service · sending 1") {
+	if got := slowCallText(info, "", 1<<20); !strings.HasPrefix(got, "waking the service · sending 1") {
 		t.Errorf("asleep: %s", got)
 	}
 	info.Running = 1
-	if got := slowCallText(info, 1); got != "the service has not replied yet" {
+	if got := slowCallText(info, "", 1); got != "the service has not replied yet" {
 		t.Errorf("awake: %s", got)
 	}
 }

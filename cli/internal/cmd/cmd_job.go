@@ -159,16 +159,17 @@ type jobView struct {
 
 // taskCounts holds the number of a job's tasks in each state.
 type taskCounts struct {
-	Waiting uint32 `json:"waiting"`
-	Running uint32 `json:"running"`
-	Done    uint32 `json:"done"`
-	Failed  uint32 `json:"failed"`
+	Waiting   uint32 `json:"waiting"`
+	Running   uint32 `json:"running"`
+	Done      uint32 `json:"done"`
+	Failed    uint32 `json:"failed"`
+	Cancelled uint32 `json:"cancelled"`
 }
 
 func viewJob(ctx context.Context, cl *client.Client, i wire.JobInfo) jobView {
 	v := jobView{Served: i.Served, Job: i.Job.JobID(), Ref: i.Job, Name: i.Name, State: term.JobState(i),
 		Created: term.Stamp(i.Created), Shards: i.Terms.Shards,
-		taskCounts: taskCounts{i.Waiting, i.Running, i.Done, i.Failed}, Spent: i.Spent,
+		taskCounts: taskCounts{i.Waiting, i.Running, i.Done, i.Failed, i.Cancelled()}, Spent: i.Spent,
 		MaxTotal: i.Terms.MaxTotal + i.Added,
 		MaxPrice: i.Terms.MaxPrice, MaxPreemptions: i.Terms.Preemptions, Tier: i.Terms.Tier, Needs: i.Terms.Needs,
 		Labels: i.Labels, Entry: i.Entry, Stopped: i.Stopped(), NoRetention: i.Terms.NoRetention}
@@ -234,6 +235,8 @@ type jobDetail struct {
 	Path  wire.Path  `json:"path"` // connection from this process to the gateway
 	// WhyWaiting says why a task has no provider now.
 	WhyWaiting string `json:"why_waiting,omitempty"`
+	// Saved is a durable service's last snapshot.
+	Saved *ledgerview.LastSnapshot `json:"saved,omitempty"`
 }
 
 type liveTask struct {
@@ -328,6 +331,9 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	if info.Waiting > 0 && info.Ended == 0 {
 		d.WhyWaiting, _ = cl.WhyWaiting(ctx, info.Job) // The job is shown even while it moves to another gateway.
 	}
+	if d.Saved, err = ledgerview.LastSnapshotOf(ctx, cl, info); err != nil {
+		return err
+	}
 	var cols []term.Column[jobDetail]
 	for _, col := range jobColumns {
 		cols = append(cols, term.Column[jobDetail]{
@@ -353,6 +359,9 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 				s.Calls, float64(s.P50)/1000, float64(s.P99)/1000)
 		}})
 	}
+	if info.Terms.IsDurable() {
+		cols = append(cols, term.Column[jobDetail]{Head: "saved", Cell: func(d jobDetail) string { return d.Saved.String() }})
+	}
 	if err := term.Show(t.Terminal, c, d, cols); err != nil ||
 		c.String("output") != "table" && c.String("output") != "wide" {
 		return err
@@ -365,7 +374,7 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	}()
 	return term.List(t.Terminal, c, d.Tasks, []term.Column[liveTask]{
 		{Head: "task", Cell: func(v liveTask) string { return fmt.Sprint(v.Shard) }},
-		{Head: "state", Cell: func(v liveTask) string { return stateText(v, d.Stopped) }},
+		{Head: "state", Cell: func(v liveTask) string { return term.TaskState(v.info, d.Stopped) }},
 		{Head: "attempt", Cell: func(v liveTask) string { return attemptText(v) }},
 		{Head: "node", Cell: func(v liveTask) string {
 			if v.Node == nil {
@@ -385,22 +394,6 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 		{Head: "entry", Cell: func(v liveTask) string { return fmt.Sprint(v.Entry) }, Wide: true},
 		{Head: "audit", Cell: func(v liveTask) string { return v.Audit }, Wide: true},
 	})
-}
-
-// stateText returns a task's state or, if the task failed, how it ended.
-func stateText(v liveTask, stopped bool) string {
-	switch r := v.Receipt; {
-	case v.State == "cancelled" && stopped && v.Node != nil: // A service that is stopped in its sleep has no receipt.
-		return stoppedReason
-	case v.State != "done" || r == nil || r.End == record.Exited && r.Exit == 0:
-		return v.State
-	case r.End == record.Cancelled && stopped:
-		return stoppedReason
-	case r.End == record.Exited:
-		return fmt.Sprintf("exit code %d", r.Exit)
-	default:
-		return r.End.String()
-	}
 }
 
 // attemptText returns a task's attempt number and how many earlier attempts were preempted.

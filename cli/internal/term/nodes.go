@@ -122,12 +122,34 @@ func IsRefuted(i wire.JobInfo) bool {
 	return i.Terms.IsDurable() && i.Err != nil && i.Err.Code == wire.Unverified
 }
 
+// TaskState returns a task's state or, if the task has failed or was stopped, how it has ended.
+func TaskState(t wire.TaskInfo, jobIsStopped bool) string {
+	const stopped = "stopped"
+	if t.State == "cancelled" && jobIsStopped && t.Node != (record.NodeID{}) {
+		return stopped // A service that is stopped in its sleep has no receipt.
+	}
+	if t.Receipt == nil || t.State != "done" && t.State != "failed" {
+		return t.State
+	}
+	switch r := t.Receipt.Value; {
+	case r.End == record.Exited && r.Exit == 0 || !r.End.Paid():
+		return t.State
+	case r.End == record.Cancelled && jobIsStopped:
+		return stopped
+	case r.End == record.Exited:
+		return fmt.Sprintf("exit code %d", r.Exit)
+	default:
+		return r.End.String()
+	}
+}
+
 // JobState returns a job's state as one word.
 func JobState(i wire.JobInfo) string {
+	isReplica := i.Labels["serve"] != "" && i.Labels["model"] != ""
 	switch {
 	case i.IsAsleep():
 		return wire.Asleep
-	case i.Ended == 0 && i.Running == 0 && i.Done == 0:
+	case i.Ended == 0 && i.Running+i.Done+i.Failed == 0:
 		return "waiting"
 	case i.Ended == 0:
 		return "running"
@@ -135,10 +157,12 @@ func JobState(i wire.JobInfo) string {
 		return "failed"
 	case i.Reason == record.Expired && i.Terms.IsDurable() && i.Ended-i.Created >= i.Terms.Retention:
 		return "expired" // It has slept for its whole retention.
-	case i.Reason == record.ByTenant && i.Labels["serve"] != "" && i.Labels["model"] != "" && i.Done > 0:
+	case i.Reason == record.ByTenant && isReplica && (i.Served != nil || i.Spent > 0):
 		return "done" // A model's replica has no other way to end than to be cancelled.
 	case i.Stopped():
 		return "done"
+	case i.Reason == record.ByTenant && i.Err != nil && i.Err.Code == wire.Internal: // The gateway has lost its data.
+		return "failed"
 	case i.Reason == record.ByTenant:
 		return "cancelled"
 	case i.Reason == record.Expired && i.Ended < i.Terms.Expires: // The gateway found that no node could ever run it.

@@ -17,6 +17,8 @@ import (
 const (
 	// retryPause is the time between a failed attempt and the next.
 	retryPause = 100 * time.Millisecond
+	// maxFaultTime is how long attempts may keep failing with internal errors. Those rarely pass, unlike an outage.
+	maxFaultTime = time.Minute
 	// New calls wait while those that the caller keeps have maxUnsaved bytes. The service saves itself well before that,
 	// so the caller then asks every fullPollEvery. The calls fail if nothing is saved for maxFullTime.
 	maxUnsaved    = trace.MaxMessage
@@ -45,8 +47,9 @@ type driver struct {
 	outcomes chan outcome
 	isAsking bool // the round has a question in flight
 
-	fullSince  time.Time // when a call began to wait for a snapshot; zero if none waits
-	isRetrying bool      // no call has been answered since the last failure
+	fullSince   time.Time // when a call began to wait for a snapshot; zero if none waits
+	faultySince time.Time // when the attempts began to fail with internal errors; zero if the last one did not
+	isRetrying  bool      // no call has been answered since the last failure
 }
 
 // An outcome is the end of one attempt.
@@ -216,6 +219,9 @@ func (d *driver) handle(o outcome) {
 	}
 	switch {
 	case o.err != nil && isQuestion && s != nil && !wire.Is(o.err, wire.NotFound): // The next poll asks again.
+	case d.noteFault(o):
+		d.faultySince = time.Time{}
+		d.abandon(o.err)
 	case isTransient(o.err):
 		d.isRetrying = true
 		d.nextRound(retryPause)
@@ -234,6 +240,18 @@ func (d *driver) handle(o outcome) {
 	default:
 		d.nextRound(retryPause)
 	}
+}
+
+// noteFault reports whether an outcome has the internal error that exhausts maxFaultTime.
+func (d *driver) noteFault(o outcome) bool {
+	if wire.Is(o.err, wire.Internal) {
+		d.faultySince = cmp.Or(d.faultySince, time.Now())
+		return time.Since(d.faultySince) >= maxFaultTime
+	}
+	if isPoll := o.q.Number == 0 && d.session != nil; !isPoll {
+		d.faultySince = time.Time{}
+	}
+	return false
 }
 
 // abandon ends the session after an error that says nothing about the service's state.
