@@ -58,10 +58,7 @@ func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	if !form.Has("floor") {
 		return v, nil
 	}
-	var week policy.Week
-	for h := range week {
-		week[h] = slices.Contains(form["h"], strconv.Itoa(h))
-	}
+	week := weekOf(form)
 	if week == (policy.Week{}) {
 		return v, term.Usage("", "no hours are selected; to take no tasks, pause the node instead")
 	}
@@ -76,6 +73,13 @@ func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	return v, err
 }
 
+func weekOf(form url.Values) (week policy.Week) {
+	for h := range week {
+		week[h] = slices.Contains(form["h"], strconv.Itoa(h))
+	}
+	return week
+}
+
 type calendarView struct {
 	policy.Policy
 	Config Config
@@ -84,6 +88,8 @@ type calendarView struct {
 	Version string
 	// Saved is set after the form was saved, and Overridden if the node's --floor differs from the file's.
 	Saved, Overridden bool
+	// Rejected holds the form's values if they are invalid, so that the user can correct them.
+	Rejected url.Values
 }
 
 type hourView struct {
@@ -96,11 +102,16 @@ func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	p, err := d.readDraft(r.Form)
 	// An estimate without scripts shows the earlier form again.
 	version := cmp.Or(r.FormValue("version"), p.version)
-	if err != nil { // ignore the error here, because the page's estimate section displays it
+	var rejected url.Values
+	if err != nil { // The estimate, which follows the fields, shows the error.
+		rejected = r.Form
 		p, err = d.readDraft(nil)
-		version = p.version
 	}
 	v := calendarView{Policy: p.changed, Config: d.cfg, Version: version, Saved: r.FormValue("saved") != ""}
+	week := v.Week()
+	if rejected.Has("floor") {
+		v.Rejected, week = rejected, weekOf(rejected)
+	}
 	v.Config.Policy = p.path
 	if _, base, err := localnode.OwnMesh(d.user.Home); err == nil {
 		h, _ := localnode.FindHolder(base)
@@ -109,7 +120,7 @@ func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	if flag, err := record.ParseAmount(v.Config.Floor); err == nil && (flag != v.Floor || v.DefaultFloor) {
 		v.Overridden = true
 	}
-	for h, sold := range v.Week() {
+	for h, sold := range week {
 		v.Hours = append(v.Hours, hourView{time.Weekday((h/24 + 1) % 7), h % 24, sold})
 	}
 	return v, err
@@ -158,6 +169,9 @@ func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {
 	d.saving.Lock()
 	defer d.saving.Unlock()
 	p, err := d.readDraft(r.PostForm)
+	if err != nil && strings.HasPrefix(r.Header.Get("Accept"), "text/html") { // The page shows the form with its error.
+		return redirect(w, r, "/provider?"+r.PostForm.Encode()+"#hours", nil)
+	}
 	if err != nil {
 		return err
 	}

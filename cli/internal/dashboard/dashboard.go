@@ -70,6 +70,7 @@ type Dashboard struct {
 	conn      atomic.Pointer[connection]
 	work      chan func(context.Context) // background work that outlives the request that started it
 	submitted sync.Map                   // job submissions by form nonce
+	invited   sync.Map                   // new invitations by form nonce
 	state     atomic.Value               // device state as last displayed
 	addition  atomic.Pointer[addition]   // the model that is being added, or whose addition has failed
 	inTeam    atomic.Bool                // the home's mesh is a team
@@ -144,8 +145,9 @@ func (d *Dashboard) mount(s *web.Server) {
 			part{"buy", once, d.online(exchangeTerms)},
 			part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
 		"GET /tenant/jobs/{job}": d.page("job", part{"tasks", tick, d.online(tasks)},
-			part{"metrics", tick, d.online(metrics)},
-			part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(timeline)}),
+			part{"metrics", tick, d.online(ofKnownJob(metrics))},
+			part{"results", slowRefresh, d.online(ofKnownJob(results))},
+			part{"story", fastRefresh, d.online(ofKnownJob(timeline))}),
 		"GET /tenant/jobs/{job}/log":     d.withClient(followLog),
 		"GET /tenant/jobs/{job}/file":    d.withClient(sendFile),
 		"GET /tenant/jobs.csv":           d.withClient(sendJobs),
@@ -155,8 +157,9 @@ func (d *Dashboard) mount(s *web.Server) {
 
 		"GET /market": d.page("market", part{"classes", fastRefresh, d.online(d.deviceClasses)},
 			part{"offers", fastRefresh, d.online(offers)}),
-		"GET /team": d.page("team", part{"usage", tick, d.online(d.teamUsage)},
+		"GET /team": d.page("team", part{"queue", tick, d.online(queue)}, part{"usage", tick, d.online(d.teamUsage)},
 			part{"offers", fastRefresh, d.online(offers)}),
+		"GET /team/usage.csv": d.withClient(sendUsage),
 		"GET /models": d.page("models", part{"server", fastRefresh, d.server}, part{"catalogue", fastRefresh, d.catalogue},
 			part{"published", slowRefresh, d.online(published)}, part{"addition", tick, d.lastAddition}),
 		"POST /models/add":     d.action(d.addModel),

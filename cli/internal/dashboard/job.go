@@ -23,8 +23,9 @@ import (
 const (
 	maxTasks       = 200
 	maxFiles       = 50
-	maxText        = 32 << 10 // bytes shown from the end of an output stream
-	maxPreviewSize = 4 << 20  // size of an image or CSV file that is still displayed
+	maxText        = 32 << 10  // bytes shown from the end of an output stream
+	maxCurvesSize  = 4 << 20   // bytes of a CSV file that is still plotted
+	maxPictureSize = 128 << 20 // bytes of an image that is still displayed
 )
 
 var pictures = map[string]string{
@@ -42,6 +43,16 @@ func findJob(r *http.Request, cl *client.Client) (wire.JobInfo, error) {
 	return jobspec.FindJob(r.Context(), cl, prefix)
 }
 
+// ofKnownJob leaves it to the first section of a job's page to say that the job cannot be found.
+func ofKnownJob(load onlineLoader) onlineLoader {
+	return func(r *http.Request, cl *client.Client) (any, error) {
+		if _, err := findJob(r, cl); err != nil {
+			return nil, errShownElsewhere
+		}
+		return load(r, cl)
+	}
+}
+
 type tasksView struct {
 	jobView
 	Tasks  []wire.TaskInfo
@@ -49,6 +60,7 @@ type tasksView struct {
 	Names  directory
 	// WhyWaiting says why a task has no provider now.
 	WhyWaiting string
+	Saved      *ledgerview.LastSnapshot
 }
 
 func tasks(r *http.Request, cl *client.Client) (any, error) {
@@ -60,9 +72,13 @@ func tasks(r *http.Request, cl *client.Client) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	saved, err := ledgerview.LastSnapshotOf(r.Context(), cl, j)
+	if err != nil {
+		return nil, err
+	}
 	checks, err := ledgerview.ChecksOf(r.Context(), cl, j, list)
 	names := lookUp(r.Context(), cl, list, func(t wire.TaskInfo) record.NodeID { return t.Node })
-	v := tasksView{JobInfo: j, Tasks: list, Checks: checks, Names: names}
+	v := tasksView{JobInfo: j, Tasks: list, Checks: checks, Names: names, Saved: saved}
 	if j.Waiting > 0 && j.Ended == 0 {
 		v.WhyWaiting, _ = cl.WhyWaiting(r.Context(), j.Job) // The job is shown even while it moves to another gateway.
 	}
@@ -102,7 +118,7 @@ func timeline(r *http.Request, cl *client.Client) (any, error) {
 }
 
 type resultsView struct {
-	Job     record.Ref
+	wire.JobInfo
 	Task    string
 	Error   string
 	Metrics []record.Metric
@@ -114,6 +130,7 @@ type fileView struct {
 	Name, Text string
 	Size       uint64
 	Picture    bool
+	TooLarge   bool // to be displayed
 	Curves     []curve
 }
 
@@ -123,7 +140,7 @@ func taskOutputs(r *http.Request, cl *client.Client) (v resultsView, outputs []r
 	if err != nil {
 		return v, nil, err
 	}
-	v.Job, v.Task = j.Job, cmp.Or(r.FormValue("task"), "0")
+	v.JobInfo, v.Task = j, cmp.Or(r.FormValue("task"), "0")
 	for t, err := range cl.Tasks(r.Context(), j.Job) {
 		if err != nil {
 			return v, nil, err
@@ -160,12 +177,13 @@ func results(r *http.Request, cl *client.Client) (any, error) {
 			if f.Size > maxText {
 				f.Text = "…" + f.Text
 			}
-		case f.Size > maxPreviewSize:
+		case pictures[extension(f.Name)] != "":
+			f.Picture, f.TooLarge = f.Size <= maxPictureSize, f.Size > maxPictureSize
+		case extension(f.Name) == ".csv" && f.Size > maxCurvesSize:
+			f.TooLarge = true
 		case extension(f.Name) == ".csv":
 			err = cl.Preview(r.Context(), o.Blob, 0, &content, nil)
 			f.Curves = curvesOf(content.String())
-		default:
-			f.Picture = pictures[extension(f.Name)] != ""
 		}
 		v.Files = append(v.Files, f)
 	}

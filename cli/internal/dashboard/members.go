@@ -20,9 +20,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The handlers in this file leave it to the ledger to refuse a user who is not the mint.
-
-func isOperator(cl *client.Client) bool { return cl.Mesh().Value.Mint.ID() == cl.ID() }
+// The handlers in this file leave it to the ledger to refuse a user who is not an operator.
 
 type formsView struct {
 	Operator bool
@@ -31,7 +29,7 @@ type formsView struct {
 }
 
 func operatorForms(r *http.Request, cl *client.Client) (any, error) {
-	return formsView{isOperator(cl), r.FormValue("deposit"), r.FormValue("repeated") == "true"}, nil
+	return formsView{cl.IsOperator(), r.FormValue("deposit"), r.FormValue("repeated") == "true"}, nil
 }
 
 type memberView struct {
@@ -79,16 +77,19 @@ type invitationsView struct {
 
 func invitations(r *http.Request, cl *client.Client) (any, error) {
 	all, err := invitation.List(r.Context(), cl)
-	return invitationsView{isOperator(cl), all[:min(len(all), pageRows)]}, err
+	return invitationsView{cl.IsOperator(), all[:min(len(all), pageRows)]}, err
 }
 
 // invite shows the new invitation in its reply, because a redirect would put the secret into the browser's history.
+// Reloading that reply shows the same invitation.
 func (d *Dashboard) invite(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	terms, err := invitation.ParseTerms(r.PostFormValue, time.Now())
 	if err != nil {
 		return term.Usage("", "%v", err)
 	}
-	v, err := invitation.Create(r.Context(), cl, d.user.Home, terms)
+	v, err := oncePerForm(&d.invited, r, func(ctx context.Context) (invitation.View, error) {
+		return invitation.Create(ctx, cl, d.user.Home, terms)
+	})
 	if err != nil {
 		return err
 	}
@@ -147,7 +148,8 @@ func withdrawals(r *http.Request, cl *client.Client) (any, error) {
 	terms, errTerms := cl.ExchangeTerms(r.Context())
 	pending, err := pendingWithdrawals(r.Context(), cl)
 	owner := func(w client.Withdrawal) record.NodeID { return record.NodeID(w.From.Owner) }
-	v, names := withdrawalsView{Operator: isOperator(cl), ByHand: terms.URL == ""}, lookUp(r.Context(), cl, pending, owner)
+	v := withdrawalsView{Operator: cl.IsOperator(), ByHand: terms.URL == ""}
+	names := lookUp(r.Context(), cl, pending, owner)
 	for _, w := range pending {
 		v.All = append(v.All, withdrawalView{
 			w, names.Of(owner(w)), w.Amount - w.Purchased, exchange.WorthOf(w, terms), exchange.Status(w, terms),

@@ -69,7 +69,7 @@ func (d *Dashboard) overview(r *http.Request) (any, error) {
 		return nil, err
 	}
 	m, joined, errMesh := localnode.JoinedMesh(d.user.Home)
-	v := overviewView{Mesh: m.Value.Name, Operator: joined && isOperator(cl)}
+	v := overviewView{Mesh: m.Value.Name, Operator: joined && cl.IsOperator()}
 	var errWallet, errJobs error
 	v.Wallet, errWallet = d.readWallet(ctx, cl)
 	v.Jobs, errJobs = collect(cl.Jobs(ctx, wire.JobsRequest{Limit: overviewJobs}), overviewJobs)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"html/template"
 	"mime"
@@ -49,8 +50,10 @@ type part struct {
 	load  func(*http.Request) (any, error)
 }
 
-// The online method adapts a loader function that needs a mesh client.
-func (d *Dashboard) online(load func(*http.Request, *client.Client) (any, error)) func(*http.Request) (any, error) {
+// An onlineLoader is the load function of a part that needs a mesh client.
+type onlineLoader = func(*http.Request, *client.Client) (any, error)
+
+func (d *Dashboard) online(load onlineLoader) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		cl, err := d.client(r.Context())
 		if err != nil {
@@ -60,6 +63,9 @@ func (d *Dashboard) online(load func(*http.Request, *client.Client) (any, error)
 	}
 }
 
+// errShownElsewhere leaves a section empty, because another section of its page shows the cause.
+var errShownElsewhere = errors.New("shown elsewhere")
+
 // render returns the HTML of a page section. If the section fails, its error is displayed instead, so the rest of the
 // page still works.
 func (d *Dashboard) render(r *http.Request, p part) template.HTML {
@@ -68,7 +74,7 @@ func (d *Dashboard) render(r *http.Request, p part) template.HTML {
 	if err == nil {
 		err = d.templates.ExecuteTemplate(&b, p.name, v)
 	}
-	if err != nil {
+	if err != nil && err != errShownElsewhere {
 		b.Reset()
 		_ = d.templates.ExecuteTemplate(&b, "problem", message(err))
 	}
@@ -237,7 +243,8 @@ func (d *Dashboard) parseTemplates() *template.Template {
 		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields, "modules": formModules,
 		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds, "ownLabels": ownLabels,
 		"rate": exchange.Rate, "number": formatNumber, "splitPrefix": splitPrefix.String, "deviceName": deviceName,
-		"work":   humanize.Work,
+		"work": humanize.Work, "taskState": term.TaskState,
+		"age":    func(t record.Millis) string { return term.Stamp(t).Age() },
 		"priced": func() bool { return !d.inTeam.Load() },
 		"root":   func() string { return d.root },
 		"title":  func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },

@@ -11,6 +11,7 @@ import (
 
 	"idlemesh/cli/internal/report/ledgerview"
 	"idlemesh/cli/internal/term"
+	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
 )
@@ -23,6 +24,7 @@ type proofView struct {
 	Leaf       tlog.Hash
 	Steps      []step
 	Head       tree.Head
+	MeshID     record.Ref
 }
 
 // A step is one level of an inclusion proof. It combines the running hash with the sibling hash, which covers the
@@ -63,6 +65,7 @@ func proof(r *http.Request, cl *client.Client) (any, error) {
 	text, err := p.MarshalText()
 	return proofView{
 		e, string(fields), text, cl.Mesh().Raw(), cl.MemberChain(), tlog.RecordHash(p.Leaf), steps(p), p.Head,
+		cl.Mesh().Ref(),
 	}, err
 }
 

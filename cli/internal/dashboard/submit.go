@@ -38,17 +38,24 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	if err != nil {
 		return err
 	}
-	nonce := cmp.Or(r.FormValue("nonce"), rand.Text())
-	send, _ := d.submitted.LoadOrStore(nonce, sync.OnceValues(func() (wire.Admitted, error) {
-		// Keep submitting even if the HTTP request is cancelled, for example by a double click. The job's budget may
-		// already be in escrow.
-		return localnode.Submit(context.WithoutCancel(r.Context()), cl, job.Request)
-	}))
-	a, err := send.(func() (wire.Admitted, error))()
-	if err != nil {
-		d.submitted.Delete(nonce)
-	}
+	a, err := oncePerForm(&d.submitted, r, func(ctx context.Context) (wire.Admitted, error) {
+		return localnode.Submit(ctx, cl, job.Request)
+	})
 	return redirect(w, r, "/tenant/jobs/"+a.Job.String(), err)
+}
+
+// oncePerForm gives every submission of one form the result of the first that has succeeded. That one goes on if its
+// request is cancelled, for example by a double click, because the ledger may have its entry already.
+func oncePerForm[T any](byNonce *sync.Map, r *http.Request, do func(context.Context) (T, error)) (T, error) {
+	nonce := cmp.Or(r.FormValue("nonce"), rand.Text())
+	first, _ := byNonce.LoadOrStore(nonce, sync.OnceValues(func() (T, error) {
+		return do(context.WithoutCancel(r.Context()))
+	}))
+	result, err := first.(func() (T, error))()
+	if err != nil {
+		byNonce.Delete(nonce)
+	}
+	return result, err
 }
 
 // checkJob runs the checks of `meshctl submit`. A warning stops the job if the form asks for that, because the next
@@ -96,6 +103,9 @@ func readJob(r *http.Request) (*jobspec.Options, error) {
 		if name == "." || name == ".." || strings.Contains(name, "/") {
 			return nil, term.Usage("", "invalid input name %q: use a file name without a directory", name)
 		}
+		if r.FormValue("bundled") == "search" { // It reads a directory, which a form cannot send.
+			name = "corpus/" + name
+		}
 		if slices.ContainsFunc(job.Inputs, func(in client.Input) bool { return in.Name == name }) {
 			return nil, term.Usage("", "two inputs are named %q", name)
 		}
@@ -135,6 +145,7 @@ func formModules() map[string]string {
 		"hello":    "print a greeting",
 		"primes":   "count primes",
 		"render":   "draw a picture with a path tracer",
+		"search":   "find the passages of the inputs that match the arguments",
 		"sweep":    "a parameter sweep over several tasks",
 		"train":    "train a small language model on /in/text",
 	}

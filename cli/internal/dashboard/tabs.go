@@ -20,7 +20,7 @@ func (d *Dashboard) tabs(current string) []string {
 	}
 	node, hasNode := localnode.ExistingKey(localnode.NodeKeyFile(d.user.Home))
 	among := func(list []record.Member) bool { return hasNode && slices.Contains(wire.IDs(list), node.ID()) }
-	operator := m.Value.Mint.ID() == d.user.Key.ID() || among(m.Value.Gateways) || among(m.Value.Keepers)
+	operator := m.Value.IsOperator(d.user.Key.ID()) || among(m.Value.Gateways) || among(m.Value.Keepers)
 	lacks := map[string]bool{
 		"provider": !d.isProvider(), "operator": !operator, "auditor": !operator && !among(m.Value.Witnesses),
 		"market": m.Value.Params.Team, "team": !m.Value.Params.Team,

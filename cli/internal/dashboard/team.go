@@ -21,6 +21,39 @@ func (d *Dashboard) partsInUse(parts []part) []part {
 	return slices.DeleteFunc(slices.Clone(parts), func(p part) bool { return slices.Contains(money, p.name) })
 }
 
+// maxQueued is the number of jobs that the team's page lists.
+const maxQueued = 200
+
+type queueView struct {
+	client.Queue
+	More  int
+	Names directory
+}
+
+func queue(r *http.Request, cl *client.Client) (any, error) {
+	q, err := cl.Queue(r.Context())
+	v := queueView{Queue: q, More: max(len(q.Jobs)-maxQueued, 0)}
+	v.Jobs = q.Jobs[:len(q.Jobs)-v.More]
+	var ids []record.NodeID
+	for _, j := range v.Jobs {
+		ids = append(ids, j.Member)
+		for _, d := range j.Devices {
+			ids = append(ids, d.Node)
+		}
+	}
+	v.Names = localnode.Names(r.Context(), cl, ids...)
+	return v, err
+}
+
+func sendUsage(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
+	rows, err := new(ledgerview.UsageReader).Read(r.Context(), cl)
+	if err != nil {
+		return err
+	}
+	download(w, "usage.csv", "text/csv; charset=utf-8")
+	return ledgerview.WriteUsageCSV(r.Context(), w, cl, rows)
+}
+
 // A usageView says who has used whose devices. Its charts cover the latest month with any use.
 type usageView struct {
 	Month             string

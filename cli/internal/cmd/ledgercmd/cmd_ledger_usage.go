@@ -2,17 +2,14 @@ package ledgercmd
 
 import (
 	"context"
-	"encoding/csv"
 	"fmt"
 	"slices"
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/report/ledgerview"
 	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 )
 
@@ -39,14 +36,15 @@ func (t Commands) reportUsage(
 	if err != nil {
 		return err
 	}
+	all = slices.DeleteFunc(all, func(u ledgerview.Usage) bool {
+		return c.Args().Present() && !slices.Contains(accounts, u.Member) && !slices.Contains(accounts, u.Owner)
+	})
+	if c.String("as") == "csv" {
+		return ledgerview.WriteUsageCSV(ctx, t.Out, src, all)
+	}
 	var rows []usageRow
 	for _, u := range all {
-		if !c.Args().Present() || slices.Contains(accounts, u.Member) || slices.Contains(accounts, u.Owner) {
-			rows = append(rows, usageRow{u, sumView{Month: u.Month, Party: u.Member}})
-		}
-	}
-	if c.String("as") == "csv" {
-		return t.usageCSV(rows, namesOf(ctx, src, rows))
+		rows = append(rows, usageRow{u, sumView{Month: u.Month, Party: u.Member}})
 	}
 	return term.List(t.Terminal, c, rows, usageColumns())
 }
@@ -77,31 +75,4 @@ func usageColumns() []term.Column[usageRow] {
 		{Head: "time", Cell: func(r usageRow) string { return humanize.Span(r.Time) }},
 		{Head: "work", Cell: func(r usageRow) string { return humanize.Work(r.Work) }},
 	}
-}
-
-// namesOf returns the names of the rows' accounts. A local copy of the ledger gives none.
-func namesOf(ctx context.Context, src ledgerview.Source, rows []usageRow) map[record.NodeID]string {
-	cl, ok := src.(*client.Client)
-	if !ok {
-		return nil
-	}
-	var ids []record.NodeID
-	for _, r := range rows {
-		ids = append(ids, r.Member, r.Owner)
-	}
-	return localnode.Names(ctx, cl, ids...)
-}
-
-func (t Commands) usageCSV(rows []usageRow, names map[record.NodeID]string) error {
-	lines := [][]string{
-		{"month", "member", "member_name", "owner", "owner_name", "node", "device", "attempts", "seconds", "gpu_seconds"},
-	}
-	for _, r := range rows {
-		lines = append(lines, []string{
-			r.Month, r.Member.String(), term.CSVCell(names[r.Member]), r.Owner.String(), term.CSVCell(names[r.Owner]),
-			r.Node.String(), term.CSVCell(r.Device), fmt.Sprint(r.Attempts),
-			fmt.Sprintf("%.3f", r.Time.Duration().Seconds()), fmt.Sprintf("%.6f", float64(r.Work)/1e9),
-		})
-	}
-	return csv.NewWriter(t.Out).WriteAll(lines)
 }

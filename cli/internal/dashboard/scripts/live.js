@@ -28,10 +28,13 @@ function replace(part, html) {
   }
 }
 
-const offline = document.getElementById('offline');
+const [offline, restarted] = ['offline', 'restarted'].map(id => document.getElementById(id));
 listen(location.href, {
   open: () => offline.hidden = true,
-  error: () => offline.hidden = false,
+  error({ target }) { // A browser stops reconnecting only when the server has refused it.
+    offline.hidden = target.readyState === EventSource.CLOSED;
+    restarted.hidden = !offline.hidden;
+  },
   message({ data }) {
     const end = data.indexOf('\n');
     replace(document.getElementById(data.slice(0, end)), data.slice(end + 1));

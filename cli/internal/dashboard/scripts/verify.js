@@ -59,6 +59,17 @@ async function openRecord(record, otherwise) {
 const keepersOf = (members, from) =>
   ({ keys: members.get(2).map(k => k.get(1)), quorum: Math.max(members.get(3), 1), from });
 
+const CBOR_TRUE = 21;
+
+// isOperatorsChange reports whether one of a team's operators may make a change alone, and has approved it. That is a
+// restoration, or a change that leaves the keepers and the mint as they are.
+function isOperatorsChange(mesh, before, change, approvers) {
+  const operators = [before.get(4), ...before === mesh ? [] : before.get(6) ?? []].map(letters);
+  const signers = members => String([...keepersOf(members).keys.map(letters), keepersOf(members).quorum, letters(members.get(4))]);
+  const isAllowed = change.get(7) === CBOR_TRUE || signers(change) === signers(before);
+  return mesh.get(6).get(17) === CBOR_TRUE && isAllowed && operators.some(key => approvers.has(key));
+}
+
 // openHead checks a tree head against the keepers in force at its size, or later ones. The terms are newest first.
 async function openHead(id, head, notes, terms) {
   const [origin, size, root] = head.split('\n');
@@ -81,6 +92,7 @@ async function followChain(id, mesh, bytes) {
   const terms = [keepersOf(mesh, 0n)];
   if (!bytes.length) return terms;
   const chain = cbor(bytes), links = chain.get(1);
+  let before = mesh;
   for (const link of links) {
     const entry = cbor(cbor(cbor(link.get(2)).get(2))[2]), change = entry.get(42), approvers = new Set();
     need(change?.get(1) === terms.length, 'the membership changes are out of order');
@@ -92,7 +104,9 @@ async function followChain(id, mesh, bytes) {
       if (letters(payload.get(1)) === matter) approvers.add(letters(key));
     }
     const { keys, quorum } = terms[0];
-    need(keys.filter(k => approvers.has(letters(k))).length >= quorum, 'too few keepers approved a membership change');
+    const hasQuorum = keys.filter(k => approvers.has(letters(k))).length >= quorum;
+    need(hasQuorum || isOperatorsChange(mesh, before, change, approvers), 'too few keepers approved a membership change');
+    before = change;
     terms.unshift(keepersOf(change, BigInt(link.get(1)) + 1n));
   }
   const [head, notes] = new TextDecoder().decode(chain.get(2)).split('\n\n');
@@ -110,10 +124,10 @@ async function* verify(id, page) {
   need(/^[a-z2-7]{52}$/.test(id), 'a mesh ID has 52 characters from a-z, 2-7');
   const file = unbase64(page.mesh);
   need(letters(await sha256(file)) === id, 'this ledger belongs to another mesh');
-  yield 'The mesh file matches the ID that you entered.';
+  yield 'The mesh file matches that ID.';
 
   const terms = await followChain(id, cbor(cbor(file)[2]), unbase64(page.members));
-  if (terms.length > 1) yield 'A quorum of keepers approved each membership change.';
+  if (terms.length > 1) yield 'A quorum of keepers, or an operator of the team, approved each membership change.';
 
   const [top, head, notes] = new TextDecoder().decode(unbase64(page.proof)).split('\n\n');
   const { size, root, signers, keys } = await openHead(id, head, notes, terms);

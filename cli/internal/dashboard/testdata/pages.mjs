@@ -1,35 +1,14 @@
-// Drives each page through its main task in Chromium, from empty homes.
-// Arguments: meshctl, draw.wasm, a GGUF file. SCREENSHOTS names a directory for screenshots.
+// Drives each page of a market through its main task, from empty homes.
 import assert from 'node:assert/strict';
-import { execFileSync, execSync, spawn } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import fs from 'node:fs';
 import http from 'node:http';
-import { tmpdir } from 'node:os';
-import { setTimeout as sleep } from 'node:timers/promises';
-import axe from 'axe-core';
-import { chromium } from 'playwright-core';
-
-const [program, wasm, model] = process.argv.slice(2), shots = process.env.SCREENSHOTS;
-const home = fs.mkdtempSync(tmpdir() + '/dashboard-'), children = [], errors = [];
-const meshctl = (...args) => execFileSync(program, ['--home', home, ...args], { stdio: 'pipe' }).toString().trim();
-process.on('exit', () => {
-  children.forEach(c => c.kill('SIGKILL'));
-  fs.rmSync(home, { recursive: true, maxRetries: 5 });
-});
-
-async function until(holds) {
-  for (const end = Date.now() + 120_000; !await holds(); await sleep(200)) assert(Date.now() < end, `timed out: ${holds}`);
-}
-
-async function start(...args) {
-  const child = Object.assign(spawn(program, [...args, '--http', '0']), { said: '' });
-  children.push(child);
-  for (const stream of [child.stdout, child.stderr]) stream.on('data', text => child.said += text);
-  await until(() => (assert.equal(child.exitCode, null, child.said), child.url = child.said.match(/http:[\w/.:?=]+/)?.[0]));
-  return child;
-}
+import {
+  at, errors, finish, follow, home, inSession, inspect, markup, meshctl, model, openPage, page, press, program, read, saved,
+  sees, seesAnew, start, tabs, until, visit, wasm,
+} from './browser.mjs';
 
 // This hub has one repository, lab/tiny.
 const weights = fs.readFileSync(model), hash = createHash('sha256').update(weights).digest('hex');
@@ -43,40 +22,8 @@ process.env.HF_ENDPOINT = `http://127.0.0.1:${hub.address().port}`;
 
 const node = await start('--home', home, 'node', 'run', '--listen', '127.0.0.1:0', '--device', 'sim:t4', '--floor', '0.01');
 const link = meshctl('dashboard', '--link', node.url), token = link.split('=')[1];
-const browser = await chromium.launch({ executablePath: execSync('command -v chromium').toString().trim() });
-const wide = { width: 1280, height: 800 }, narrow = { width: 390, height: 740 };
-let page = await browser.newPage({ viewport: wide, baseURL: node.url });
-page.setDefaultTimeout(120_000);
-page.on('console', m => m.type() === 'error' && errors.push(m.text()));
-page.on('pageerror', e => errors.push(e.message));
-page.on('dialog', d => (errors.push('a user’s script ran'), d.dismiss()));
-// A browser sees the pages below the path of its session.
-const inSession = path => page.url().match(/^.*?\/session\/\w+/)[0] + path;
-const press = name => page.getByRole('button', { name }).click();
-const follow = name => page.getByRole('link', { name }).first().click();
-const sees = (where, hasText) => page.locator(where, { hasText }).first().waitFor();
-const seesAnew = (where, hasText) => until(async () => await page.locator(where, { hasText }).count() || void await page.reload());
-const saved = async click => (await Promise.all([page.waitForEvent('download'), click()]))[0].path();
-const tabs = async () => (await page.locator('nav a').allTextContents()).join(' ');
-const read = file => fs.readFileSync(file, 'utf8');
+await openPage({ baseURL: node.url });
 
-async function inspect(name) {
-  await page.waitForLoadState();
-  assert.deepEqual(await page.locator('.problem:visible').allTextContents(), []);
-  assert.equal(await page.locator('script:not([src])').count(), 0);
-  await page.evaluate(axe.source);
-  for (const [size, colorScheme] of [...shots ? [[wide, 'dark'], [narrow, 'light']] : [], [narrow, 'dark'], [wide, 'light']]) {
-    await page.setViewportSize(size);
-    await page.emulateMedia({ colorScheme });
-    if (shots) await page.screenshot({ path: `${shots}/${name}-${size.width}-${colorScheme}.png`, fullPage: true, caret: 'initial' });
-    if (await page.evaluate(() => document.documentElement.scrollWidth) > size.width) errors.push(`${name} is too wide`);
-    const violations = await page.evaluate(async () => (await axe.run({ resultTypes: ['violations'] })).violations);
-    errors.push(...violations.map(v => `${name}: ${v.id}: ${v.nodes[0].html}`));
-  }
-  console.log('ok', name);
-}
-
-const markup = '<script>alert(1)</script>';
 async function submit(fields) {
   await page.goto(inSession('/tenant'));
   await page.locator('[name=input]').setInputFiles(wasm); // This is the simplest way to obtain a File object.
@@ -257,8 +204,6 @@ for (const [text, verdict] of [
 }
 
 // These steps invite a provider and a tenant to that mesh, and follow their money.
-const at = name => (...args) => execFileSync(program, ['--home', `${home}/${name}`, ...args], { stdio: 'pipe' }).toString().trim();
-const visit = (name, server) => page.goto(at(name)('dashboard', '--link', server.url));
 await visit('changed', keeper);
 await follow('Invite, deposit and pay');
 await sees('#invitations', 'None yet');
@@ -412,8 +357,7 @@ console.log('ok no token, an API key, a foreign Host or Origin are refused');
 
 // These steps test `meshctl dashboard` with JavaScript disabled.
 const alone = await start('--home', home + '/other', 'dashboard');
-page = await browser.newPage({ javaScriptEnabled: false });
-page.setDefaultTimeout(120_000);
+await openPage({ javaScriptEnabled: false });
 await page.goto(alone.url);
 await follow('Provider');
 await seesAnew('#now', 'For sale');
@@ -431,6 +375,4 @@ alone.kill('SIGINT');
 assert.deepEqual(await once(alone, 'exit'), [0, null]);
 console.log('ok without scripts');
 
-assert.deepEqual(errors, []);
-await browser.close();
-process.exit();
+await finish();

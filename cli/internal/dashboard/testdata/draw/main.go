@@ -1,16 +1,20 @@
 // Draw reports losses, and writes a CSV file and an SVG image that contains a script. Given an argument, it prints
-// forever.
+// forever, unless that is "fail".
 package main
 
 import (
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"idlemesh/sandbox/guest"
 )
 
 func main() {
+	if slices.Contains(os.Args, "fail") {
+		os.Exit(2)
+	}
 	for step := 1; len(os.Args) > 1; step++ {
 		fmt.Printf("still here: %s\nstep %d: loss %.3f\n", os.Args[1], step, 4/float64(step))
 		fmt.Printf("step %d: validation loss %.3f\n", step, 5/float64(step))
