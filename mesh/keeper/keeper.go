@@ -273,7 +273,7 @@ func (k *Keeper) balance(ctx context.Context, _ wire.Caller, q wire.BalanceReque
 	return rep, nil
 }
 
-func (k *Keeper) query(ctx context.Context, _ wire.Caller, q wire.QueryRequest, send func(wire.Row) error) error {
+func (k *Keeper) query(ctx context.Context, c wire.Caller, q wire.QueryRequest, send func(wire.Row) error) error {
 	sel := ledger.Query{Account: q.Account, Author: q.Author, Node: q.Node, Job: q.Job, Lease: q.Lease,
 		Hash: q.Hash, Kind: q.Kind,
 		Since: q.Since, Until: q.Until, From: q.From, Limit: int(q.Limit), Reverse: q.Reverse,
@@ -283,7 +283,7 @@ func (k *Keeper) query(ctx context.Context, _ wire.Caller, q wire.QueryRequest, 
 	}
 	rows := k.ledger.Query(ctx, sel)
 	if q.Follow {
-		rows = k.ledger.Follow(ctx, sel)
+		rows = k.whileMember(c, k.ledger.Follow(ctx, sel))
 	}
 	for row, err := range rows {
 		if err != nil {
@@ -311,32 +311,13 @@ func move(m account.Changed) wire.Move {
 }
 
 func (k *Keeper) follow(ctx context.Context, c wire.Caller, q wire.FollowRequest, send func(wire.Leaf) error) error {
-	isRemoved := k.watchRemoval(c)
-	for row, err := range k.ledger.Follow(ctx, ledger.Query{From: q.From}) {
+	for row, err := range k.whileMember(c, k.ledger.Follow(ctx, ledger.Query{From: q.From})) {
 		if err != nil {
 			return toWireError(err, wire.Internal)
-		}
-		if isRemoved() {
-			return wire.Refuse(wire.Denied, "follow: "+c.ID.Short()+" is no longer a member")
 		}
 		if err := send(wire.Leaf{Index: row.Index, Raw: row.Leaf}); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// watchRemoval returns a function that reports whether a team has removed a caller since its request was admitted.
-func (k *Keeper) watchRemoval(c wire.Caller) func() bool {
-	wasMember := false
-	if k.cfg.Mesh.Value.Params.Team && c.Roles&(wire.Gateway|wire.Keeper|wire.Operator) == 0 {
-		wasMember, _ = k.ledger.Admitted(c.ID) // A witness is admitted by the mesh file instead.
-	}
-	return func() bool {
-		if !wasMember {
-			return false
-		}
-		isMember, err := k.ledger.Admitted(c.ID)
-		return err == nil && !isMember
-	}
 }

@@ -188,6 +188,14 @@ func TestOperatorLimitsDrainsAndRemoves(t *testing.T) {
 		direct(record.Directive{Action: record.DrainNode, Subject: node.Key.ID(), Reason: "new driver"}, 0, "new driver")
 		direct(record.Directive{Action: record.ResumeNode, Subject: node.Key.ID()}, 2, "")
 
+		followed := make(chan error, 1)
+		go func() {
+			var last error
+			for _, last = range member.Query(t.Context(), wire.QueryRequest{Follow: true}) {
+			}
+			followed <- last
+		}()
+		time.Sleep(time.Second)
 		removal := record.Directive{Action: record.RemoveMember, Subject: member.ID(), Reason: "left"}
 		must(t, operator.Direct(t.Context(), removal))
 		time.Sleep(time.Minute)
@@ -196,6 +204,9 @@ func TestOperatorLimitsDrainsAndRemoves(t *testing.T) {
 		}
 		if _, err := member.Queue(t.Context()); !wire.Is(err, wire.Denied) {
 			t.Errorf("the removed member reads the queue: got %v, want Denied", err)
+		}
+		if len(followed) == 0 || !wire.Is(<-followed, wire.Denied) {
+			t.Error("the removed member still follows the ledger")
 		}
 		m.Verify()
 	})
