@@ -28,7 +28,8 @@ class _Lines(tqdm.tqdm):  # type: ignore[type-arg]
 
 def progress_bar(wanted: bool, **options: Any) -> "tqdm.tqdm[Any]":
     """Returns a bar that stays invisible if its work ends quickly."""
-    if not wanted or sys.stderr is None or "ipykernel" in sys.modules or sys.stderr.isatty():
+    in_notebook = type(sys.stderr).__module__.startswith("ipykernel")
+    if not wanted or sys.stderr is None or in_notebook or sys.stderr.isatty():
         return tqdm.auto.tqdm(disable=not wanted or sys.stderr is None, delay=1, **options)
     return _Lines(delay=_FIRST_LINE, mininterval=_FIRST_LINE, miniters=0, ncols=0, **options)
 
