@@ -66,8 +66,8 @@ await sees('#results', `meshctl job result ${service} --latest`);
 await inspect('service');
 ann('job', 'stop', service);
 
-await page.goto(inSession('/tenant/jobs/' + submit('render', '--', '-width=2560', '-height=1440', '-samples=1')));
-await seesAnew('#results', /\.png\s*([5-9]|\d\d)[.\d]* MB/);
+await page.goto(inSession('/tenant/jobs/' + submit(wasm, '--', 'large')));
+await seesAnew('#results', /large\.png\s*7\.\d MB/);
 await page.waitForFunction(() => document.querySelector('#results img').naturalWidth === 2560);
 
 await page.goto(inSession('/tenant'));

@@ -1,9 +1,11 @@
 // Draw reports losses, and writes a CSV file and an SVG image that contains a script. Given an argument, it prints
-// forever, unless that is "fail".
+// forever, unless that is "fail", or "large" for a picture of 7 MB.
 package main
 
 import (
 	"fmt"
+	"image"
+	"image/png"
 	"os"
 	"slices"
 	"time"
@@ -14,6 +16,12 @@ import (
 func main() {
 	if slices.Contains(os.Args, "fail") {
 		os.Exit(2)
+	}
+	if slices.Contains(os.Args, "large") {
+		file, _ := os.Create("/out/large.png")
+		encoder := png.Encoder{CompressionLevel: png.NoCompression}
+		encoder.Encode(file, image.NewGray16(image.Rect(0, 0, 2560, 1440)))
+		return
 	}
 	for step := 1; len(os.Args) > 1; step++ {
 		fmt.Printf("still here: %s\nstep %d: loss %.3f\n", os.Args[1], step, 4/float64(step))
