@@ -55,6 +55,8 @@ await showsAsTheCommandDoes(submit(wasm, '--timeout', '1s', '--', 'slow'), 'time
 await page.goto(inSession('/tenant/jobs/j-aaaaaaaa'));
 assert.equal(await page.locator('.problem:visible').count(), 1);
 assert.equal(await page.locator('.card:visible').count(), 0);
+await until(() => errors.length);
+assert.match(errors.pop(), /status of 404/); // Chromium logs the request for the job's output.
 
 // A service shows its calls and its last snapshot.
 const service = submit('tally', '--service');
