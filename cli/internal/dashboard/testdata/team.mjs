@@ -23,9 +23,14 @@ assert.equal(await page.locator('.secret').textContent(), invite);
 assert.equal(json(first, 'mesh', 'invitation', 'list').length, 1);
 ann('mesh', 'join', invite, '--name', 'ann');
 
+// A team's workers have idle priority, so on a busy machine only this module, which does nothing, is sure to end.
+const nothing = home + '/nothing.wasm';
+fs.writeFileSync(nothing, '0061736d01000000010401600000030201000503010001071302065f73746172740000066d656d6f727902000a040102000b', 'hex');
+ann('submit', nothing);
+
 // Everyone sees the queue, without the names of the jobs.
-const submit = (...args) => ann('submit', '--detach', '-o', 'name', ...args);
-const long = submit(wasm, '--label', 'note=private-label', '--shards', '6', '--', 'private-argument');
+const submit = (member, ...args) => member('submit', '--detach', '-o', 'name', ...args);
+const long = submit(ann, wasm, '--label', 'note=private-label', '--shards', '6', '--', 'private-argument');
 await page.goto(inSession('/team'));
 await sees('#queue', /ann.*running.*2 running, 4 waiting.*cpu.*devices are busy/si);
 assert.doesNotMatch(await page.locator('main').textContent(), /private-|draw/);
@@ -34,12 +39,12 @@ await inspect('team-queue');
 // Only a task that has succeeded is done.
 const desk = await start('--home', home + '/ann', 'dashboard');
 await page.goto(desk.url);
-async function showsAsTheCommandDoes(job, state, counts) {
-  await until(() => json(ann, 'job', 'get', job).ended);
-  const { done, failed, cancelled, tasks } = json(ann, 'job', 'get', job);
+async function showsAsTheCommandDoes(member, job, state, counts) {
+  await until(() => json(member, 'job', 'get', job).ended);
+  const { done, failed, cancelled, tasks } = json(member, 'job', 'get', job);
   assert.deepEqual({ done, failed, cancelled }, { done: 0, failed: 0, cancelled: 0, ...counts });
   assert(tasks.every(task => task.state in counts));
-  assert.match(ann('job', 'get', job), new RegExp(`^0 +${state} `, 'm'));
+  assert.match(member('job', 'get', job), new RegExp(`^0 +${state} `, 'm'));
   await page.goto(inSession('/tenant/jobs/' + job));
   assert.equal(await page.locator('#tasks td .state', { hasText: state }).count(), tasks.length);
   assert.equal(await page.locator('#tasks .state.done', { hasText: /^done$/i }).count(), 0);
@@ -47,10 +52,14 @@ async function showsAsTheCommandDoes(job, state, counts) {
   assert.doesNotMatch(await page.locator('#results').textContent(), /yet/);
 }
 first('job', 'cancel', long, '--reason', markup);
-await showsAsTheCommandDoes(long, 'cancelled', { cancelled: 6 });
+await showsAsTheCommandDoes(ann, long, 'cancelled', { cancelled: 6 });
 await sees('#tasks .problem', markup);
-await showsAsTheCommandDoes(submit(wasm, '--', 'fail'), 'exit code 2', { failed: 1 });
-await showsAsTheCommandDoes(submit(wasm, '--timeout', '1s', '--', 'slow'), 'timed-out', { failed: 1 });
+
+// The pages of jobs are the same in single-node mode, whose workers keep their priority.
+const solo = at('solo');
+await page.goto((await start('--home', home + '/solo', 'dashboard')).url);
+await showsAsTheCommandDoes(solo, submit(solo, wasm, '--', 'fail'), 'exit code 2', { failed: 1 });
+await showsAsTheCommandDoes(solo, submit(solo, wasm, '--timeout', '1s', '--', 'slow'), 'timed-out', { failed: 1 });
 
 await page.goto(inSession('/tenant/jobs/j-aaaaaaaa'));
 assert.equal(await page.locator('.problem:visible').count(), 1);
@@ -59,16 +68,16 @@ await until(() => errors.length);
 assert.match(errors.pop(), /status of 404/); // Chromium logs the request for the job's output.
 
 // A service shows its calls and its last snapshot.
-const service = submit('tally', '--service');
-for (const fruit of ['apple', 'pear']) ann('call', service, '--data', fruit);
-await until(() => json(ann, 'job', 'get', service).saved?.calls === 2);
+const service = submit(solo, 'tally', '--service');
+for (const fruit of ['apple', 'pear']) solo('call', service, '--data', fruit);
+await until(() => json(solo, 'job', 'get', service).saved?.calls === 2);
 await page.goto(inSession('/tenant/jobs/' + service));
 await sees('#tasks', /Calls\s*2.*durable service\. Last snapshot: .*after 2 calls/s);
 await sees('#results', `meshctl job result ${service} --latest`);
 await inspect('service');
-ann('job', 'stop', service);
+solo('job', 'stop', service);
 
-await page.goto(inSession('/tenant/jobs/' + submit(wasm, '--', 'large')));
+await page.goto(inSession('/tenant/jobs/' + submit(solo, wasm, '--', 'large')));
 await seesAnew('#results', /large\.png\s*7\.\d MB/);
 await page.waitForFunction(() => document.querySelector('#results img').naturalWidth === 2560);
 
@@ -81,6 +90,7 @@ await press('Submit');
 await sees('h1', 'search');
 await seesAnew('#results pre', /notes\.txt:1.*Owls hunt/s);
 
+await page.goto(desk.url);
 await follow('Team');
 await sees('#usage', /Time used.*ann/s);
 assert.match(read(await saved(() => follow('All as CSV'))), /^month,member,.*\n.*,ann,/);
