@@ -1,10 +1,6 @@
 package account
 
-import (
-	"cmp"
-
-	"idlemesh/ledger/record"
-)
+import "idlemesh/ledger/record"
 
 // withCurrentMembers returns a view of the state that uses the members in force. The rules need neither the earlier
 // members nor the position of a change in the log.
@@ -71,19 +67,4 @@ func supervises(s State, job Job, key record.NodeID) bool {
 func isGateway(s State, id record.NodeID) bool {
 	_, ok := s.Mesh().Gateway(id)
 	return ok
-}
-
-// IsOperatorsNode reports whether one of a mesh's operators owns a node.
-func IsOperatorsNode(s State, m record.Mesh, node record.NodeID) (bool, error) {
-	of, err := AccountOf(s, node)
-	if err == nil {
-		of, err = payee(s, of)
-	}
-	for _, key := range m.Operators() {
-		operator, errOperator := AccountOf(s, key.ID())
-		if err = cmp.Or(err, errOperator); err != nil || operator == of {
-			return err == nil, err
-		}
-	}
-	return false, nil
 }

@@ -63,13 +63,32 @@ func checkNoOperator(s State, subject record.NodeID) error {
 		return err
 	}
 	of, err := AccountOf(s, subject)
-	for _, key := range s.Mesh().Operators() {
-		operator, errOperator := AccountOf(s, key.ID())
-		if err = cmp.Or(err, errOperator); err == nil && operator == of {
-			return rejectf(ErrEntry, "%s is an operator; first run meshctl mesh operator remove", subject.Short())
+	if err != nil {
+		return err
+	}
+	if is, err := isOperatorsAccount(s, s.Mesh(), of); err != nil || !is {
+		return err
+	}
+	return rejectf(ErrEntry, "%s is an operator; first run meshctl mesh operator remove", subject.Short())
+}
+
+// IsOperatorsNode reports whether one of a mesh's operators owns a node.
+func IsOperatorsNode(s State, m record.Mesh, node record.NodeID) (bool, error) {
+	own, errOwn := AccountOf(s, node)
+	owner, err := payee(s, own)
+	if err = cmp.Or(errOwn, err); err != nil {
+		return false, err
+	}
+	return isOperatorsAccount(s, m, owner)
+}
+
+func isOperatorsAccount(s State, m record.Mesh, of record.NodeID) (bool, error) {
+	for _, key := range m.Operators() {
+		if operator, err := AccountOf(s, key.ID()); err != nil || operator == of {
+			return err == nil, err
 		}
 	}
-	return err
+	return false, nil
 }
 
 // checkOperatorsCancel verifies that a cancellation with a reason comes from a team's operator.

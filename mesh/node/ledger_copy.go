@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"idlemesh/ledger"
+	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/delay"
@@ -56,7 +56,8 @@ func (c *copier) run(ctx context.Context) error {
 	var logged string
 	for pause := time.Duration(0); delay.Sleep(ctx, pause); {
 		err := c.catchUp(ctx)
-		if errors.Is(err, ledger.ErrDiverged) || errors.Is(err, ledger.ErrCorrupt) {
+		// An empty copy stays, or a keeper whose entries never match its head would fill the disk with attempts.
+		if errors.Is(err, ledger.ErrDiverged) && c.copy.Size() > 0 || errors.Is(err, ledger.ErrCorrupt) {
 			err = c.startOver(err)
 		}
 		pause = copyPause
@@ -83,9 +84,8 @@ func (c *copier) close() {
 // startOver moves the copy aside. It deletes nothing, because the copy may hold entries that the keepers have lost.
 func (c *copier) startOver(why error) error {
 	c.close()
-	aside := c.dir() + c.n.cfg.Now().UTC().Format(".20060102T150405.000Z")
-	c.n.cfg.Log.Warn("copying the team's ledger anew", "why", why, "old", aside)
-	return os.Rename(c.dir(), aside)
+	c.n.cfg.Log.Warn("moving this node's copy of the ledger aside, and starting another", "why", why, "dir", c.dir())
+	return quorum.Retire(nil, c.dir(), c.n.cfg.Now())
 }
 
 func (c *copier) catchUp(ctx context.Context) (err error) {

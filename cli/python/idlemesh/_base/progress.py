@@ -26,10 +26,14 @@ class _Lines(tqdm.tqdm):  # type: ignore[type-arg]
         super().close()
 
 
+def can_redraw() -> bool:
+    """Reports whether standard error is a terminal or a notebook, and not a log."""
+    return sys.stderr is not None and (type(sys.stderr).__module__.startswith("ipykernel") or sys.stderr.isatty())
+
+
 def progress_bar(wanted: bool, **options: Any) -> "tqdm.tqdm[Any]":
     """Returns a bar that stays invisible if its work ends quickly."""
-    in_notebook = type(sys.stderr).__module__.startswith("ipykernel")
-    if not wanted or sys.stderr is None or in_notebook or sys.stderr.isatty():
+    if not wanted or sys.stderr is None or can_redraw():
         return tqdm.auto.tqdm(disable=not wanted or sys.stderr is None, delay=1, **options)
     return _Lines(delay=_FIRST_LINE, mininterval=_FIRST_LINE, miniters=0, ncols=0, **options)
 

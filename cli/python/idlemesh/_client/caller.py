@@ -5,7 +5,6 @@ import json
 import os
 import struct
 import subprocess
-import sys
 import tempfile
 import threading
 from collections import deque
@@ -17,7 +16,7 @@ from typing import IO, Any, TypeVar, cast
 from tqdm import tqdm
 
 from .._base.errors import Error, InvalidInput, warn
-from .._base.progress import say
+from .._base.progress import can_redraw, say
 from . import meshctl
 from .messages import error_of
 
@@ -196,9 +195,8 @@ class Caller:
         """Returns a future's result. A terminal or a notebook shows the text and the time while that takes long."""
         with suppress(FutureTimeout):
             return future.result(_SLOW_SECONDS)
-        is_shown = sys.stderr is not None and (sys.stderr.isatty() or "ipykernel" in sys.modules)
         layout = "{desc} [{elapsed}]"
-        with tqdm(desc=f"{self._job}: {text}", bar_format=layout, leave=False, disable=not is_shown) as line:
+        with tqdm(desc=f"{self._job}: {text}", bar_format=layout, leave=False, disable=not can_redraw()) as line:
             seconds = 0
             while not wait([future], _SLOW_SECONDS).done:
                 line.refresh()
