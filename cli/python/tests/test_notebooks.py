@@ -41,6 +41,15 @@ optimizer = torch.optim.SGD(model.parameters(), 0.1, momentum=0.9)
 earlier = model(inputs[0].to(device)).detach()
 train(labels, lambda step, logits, y: logits.argmax(1) + 3 * (step == {step}))
 """
+# PyTorch rejects these scales by an assertion, whose outcome arrives only with a wait.
+FAILED_ASSERTION = """
+optimizer = torch.optim.AdamW(model.parameters(), 0.05)
+for step, x in enumerate(inputs):
+    optimizer.zero_grad()
+    scales = model(x.to(device)).exp() * (1 if step < 2 else -1)
+    torch.distributions.Normal(0, scales).log_prob(x[:, :3].to(device)).mean().backward()
+    optimizer.step()
+"""
 
 
 def run_notebook(directory, *cells):
@@ -61,6 +70,7 @@ def _text(output):
 def test_notebook_keeps_the_model_that_it_would_have_locally(tmp_path):
     cells = [SET_UP, MODEL, TRAIN, MODEL, TRAIN, BAD_LABEL, SHOW, INTERRUPT, SHOW, TRAIN, TRAIN, SHOW]
     cells += [LATE_FAILURE.format(step=2), SHOW, "print(earlier.tolist())", LATE_FAILURE.format(step=0), TRAIN, SHOW]
+    cells += [FAILED_ASSERTION, SHOW]
     local = run_notebook(tmp_path, *cells)
     ending = ["model[2].bias[:2] * 0 + 1", "import idlemesh; idlemesh.attach(max_total=3)"]
     ending.append("print(idlemesh.attach().jobs[-1])")
@@ -70,7 +80,7 @@ def test_notebook_keeps_the_model_that_it_would_have_locally(tmp_path):
             assert not list(differences(json.loads(ours), json.loads(theirs))), cell
         else:
             assert ours == ("JobFailed" if "argmax" in cell else theirs), cell
-    assert local.count("IndexError") == 3 and "KeyboardInterrupt" in local
+    assert local.count("IndexError") == 3 and "KeyboardInterrupt" in local and "ValueError" in local
     assert shown == "tensor([1., 1.], device='cuda:0', grad_fn=<AddBackward0>)"
     assert "batches ran on the mesh" in summary and "jobs: 3" in summary
     job = idlemesh.Job(last_job.strip())

@@ -42,6 +42,10 @@ class Checks:
         """Returns the outcomes that the client lacks."""
         return [check.outcome for check in self._pending if check.outcome.mirror is None]
 
+    def guards(self, buffer: Buffer) -> bool:
+        """Reports whether a check is younger than a buffer, so that its failure would have prevented a write to that."""
+        return bool(self._pending) and (buffer.id or 0) < (self._pending[-1].outcome.id or 0)
+
     def keep_first(self, count: int) -> None:
         del self._pending[count:]
 

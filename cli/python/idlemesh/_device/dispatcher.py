@@ -5,7 +5,7 @@ import itertools
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from operator import attrgetter
 from typing import Any
@@ -450,6 +450,8 @@ class Dispatcher:
                 self._begin_forward()
             elif tensors and not tensors[0]._value.buffer.is_used and seed is None and self._is_set_up(tensors):
                 return self.run_on_client(signature.op, args, kwargs, None)
+        if self._executor.recovers and signature.written:
+            self._settle_checks_before(tensors[position]._value.buffer for position in signature.written)
         operands = []
         device = CPU
         for tensor in tensors:
@@ -491,6 +493,14 @@ class Dispatcher:
         if len(entries) >= _MAX_ENTRIES:
             self.flush()
         return returned
+
+    def _settle_checks_before(self, written: Iterable[Buffer]) -> None:
+        """Raises a failed check before a call changes a tensor that a notebook would still have after the exception."""
+        checks = self._executor.checks
+        if any(map(checks.guards, written)) and not self.is_generating:
+            with self.outside_script():
+                self._fetch(checks.unknown())
+                checks.report()
 
     def _write_to_loan(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], seed: int | None) -> Any:
         """Runs a call that overwrites a lent buffer on the client. Only the runner can draw the numbers of a seed."""

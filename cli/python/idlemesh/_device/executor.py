@@ -82,7 +82,7 @@ class Executor:
         """recovers says that the link can be used after an error, and that it calls repair after a failed run."""
         self.after_failure: Callable[[], None] = lambda: None
         """A function that is called before the script is told of a failure that has spoiled some tensors."""
-        self._recovers = recovers
+        self.recovers = recovers
         self._damage = Damage()
         self._link_error: BaseException | None = None
         self.entries: list[Entry] = []
@@ -178,7 +178,7 @@ class Executor:
             for outcome in changed.intersection(self.checks.unknown()):  # The values may come from invalid operands.
                 self._compute_here(outcome, changed)
             return
-        is_provisional = self.step.is_interrupted and not self._recovers
+        is_provisional = self.step.is_interrupted and not self.recovers
         outcomes = [] if is_provisional else self.checks.unknown()
         with self._failing_for_good():
             if is_provisional:
@@ -408,7 +408,7 @@ class Executor:
                 segments.popleft()
                 segments.extendleft(reversed(pieces))
         except BaseException:
-            self.entries[:0] = [entry for segment in segments for entry in segment.entries] if self._recovers else []
+            self.entries[:0] = [entry for segment in segments for entry in segment.entries] if self.recovers else []
             raise
 
     def _segments_of(self, parts: Sequence[Sequence[Entry]], needed_later: set[Buffer]) -> list[Segment]:
@@ -472,7 +472,7 @@ class Executor:
         """Adds a run that stores its results under some IDs, which are those of the targets unless it is a preview."""
         inputs = [self._bind(segment.inputs[position]) for position in compiled.graph.inputs]
         origin = None
-        if self._recovers:
+        if self.recovers:
             origin = Origin(segment, targets, {x: x.upload for x in targets if x.upload is not None})
         self._append_run(self._outbox.request, compiled, inputs, ids, origin)
 
@@ -570,7 +570,7 @@ class Executor:
         """
         if self._failure is not None:
             raise self._failure
-        with deferring_interrupt(is_breakable=not self._recovers):
+        with deferring_interrupt(is_breakable=not self.recovers):
             try:
                 yield
                 if self._damage.failure is not None:
@@ -580,7 +580,7 @@ class Executor:
                 self._failure = JobFailed(e.reason + describe(self._graphs.location_of(e.graph, e.node)))
                 raise self._failure from None
             except BaseException as e:
-                if not self._recovers or e is not self._link_error:
+                if not self.recovers or e is not self._link_error:
                     lost = Error(f"the mesh's tensors are lost after an earlier {type(e).__name__}")
                     self._failure = e if isinstance(e, (Error, SystemExit)) else lost
                 raise
