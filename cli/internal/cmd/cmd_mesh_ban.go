@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/cmd/ledgercmd"
+	"idlemesh/cli/internal/invitation"
 	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/members"
 	"idlemesh/cli/internal/report/ledgerview"
@@ -97,7 +98,7 @@ func (t commands) postBan(c *cli.Context, subject string, until record.Millis) e
 		if !cl.IsTeam() {
 			return nil
 		}
-		return cmp.Or(checkNoOperator(ctx, c, cl, b), approveAlone(c, cl.Mesh().Value))
+		return cmp.Or(checkNoOperator(ctx, c, cl, b), checkNoWayBack(ctx, c, cl, b), approveAlone(c, cl.Mesh().Value))
 	})
 	if err == nil {
 		err = t.ledger().Approved(c, record.Entry{Kind: record.TypeBan, Ban: &b}, nil)
@@ -125,6 +126,24 @@ func checkNoOperator(ctx context.Context, c *cli.Context, cl *client.Client, b r
 		return err
 	}
 	return usageOf(c, "meshctl mesh operator list", "%s is an operator, and cannot be banned", b.Key.Short())
+}
+
+// checkNoWayBack refuses a ban that its member could undo by joining again with a new key. Only an operator can revoke
+// the invitations that the member knows.
+func checkNoWayBack(ctx context.Context, c *cli.Context, cl *client.Client, b record.Ban) error {
+	if b.Until == 0 || b.Key == (record.NodeID{}) || c.IsSet("approval-out") || cl.IsOperator() {
+		return nil
+	}
+	banned, err := findSubject(ctx, cl, b.Key)
+	if err != nil {
+		return err
+	}
+	known, _, err := invitation.OpenTo(ctx, cl, banned)
+	if err != nil || len(known) == 0 {
+		return err
+	}
+	return &term.Refusal{Status: 4, Next: "have an operator run: meshctl mesh invitation revoke " + known[0].Short(),
+		Text: "mesh ban add: the member could join again with the open invitation " + known[0].Short()}
 }
 
 type banView struct {

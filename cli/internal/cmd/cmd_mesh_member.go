@@ -77,8 +77,7 @@ func (t commands) memberRemove(c *cli.Context, args []string) error {
 	})
 }
 
-// closeInvitations revokes the open invitations that a member has used or created, and returns them. A user who is not
-// an operator is told to have that done.
+// closeInvitations revokes the open invitations that a member has used or created, and returns them.
 func (t commands) closeInvitations(
 	ctx context.Context, cl *client.Client, m members.Member,
 ) (revoked []record.NodeID, _ error) {
@@ -87,11 +86,6 @@ func (t commands) closeInvitations(
 		return nil, err
 	}
 	for _, id := range known {
-		if !cl.IsOperator() {
-			t.State("warning", "the member can return with an open invitation · an operator ends it with: "+
-				"meshctl mesh invitation revoke "+id.Short())
-			continue
-		}
 		if err := client.Retry(ctx, func() error { return cl.RevokeInvitation(ctx, id) }); err != nil {
 			return revoked, fmt.Errorf("invitation %s is still open; revoke it: %w", id.Short(), err)
 		}
