@@ -61,7 +61,9 @@ func (c *Client) chooseChecks(ctx context.Context, r *Request, body record.Body)
 	// A lack of quota for the messages does not turn checks off. The gateway may well keep more than it can promise,
 	// and a check that the tenant does not pay for need not be certain.
 	r.uncheckable = rep.No && rep.Why != whyNoRoom
-	if rep.Why != "" && r.Unchecked != nil {
+	// A market's tenants trust its gateway with every verdict, so only their quote mentions that gateway's own results.
+	isTrusted := !c.IsTeam() && (rep.Why == wire.WhyOnlyGateway || rep.Why == wire.WhyAlsoGateway)
+	if rep.Why != "" && !isTrusted && r.Unchecked != nil {
 		r.Unchecked(rep.Why, r.uncheckable)
 	}
 	return nil
@@ -74,11 +76,8 @@ func (c *Client) CheckLimit(ctx context.Context, gateway record.NodeID) (wire.Ch
 }
 
 // forecastChecks fills in how a request's tasks would be checked.
-func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body, f *Forecast) (err error) {
-	var rep wire.CheckableReply
-	if r.mayExceedCheckers() || c.IsTeam() {
-		rep, err = c.askCheckable(ctx, r, body, f.Refusal == nil)
-	}
+func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body, f *Forecast) error {
+	rep, err := c.askCheckable(ctx, r, body, f.Refusal == nil && (r.mayExceedCheckers() || c.IsTeam()))
 	terms := c.terms(r, c.Gateway())
 	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
 	f.Check, f.CheckNote = terms.Check, rep.Why

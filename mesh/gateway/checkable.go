@@ -122,16 +122,16 @@ func (g *Gateway) coverage(ctx context.Context, q wire.PreflightRequest, gateway
 // checkable handles the Checkable RPC.
 func (g *Gateway) checkable(ctx context.Context, _ wire.Caller, q wire.CheckableRequest) (wire.CheckableReply, error) {
 	rep, err := g.checkableBySize(ctx, q)
-	if err != nil || rep.No || !g.env.IsTeam() || q.Job.Quote.Terms.Check == record.CheckAll {
+	if err != nil || rep.No || q.Job.Quote.Terms.Check == record.CheckAll {
 		return rep, err
 	}
 	c, err := g.fleet.Coverage(ctx, q.Job, g.verifier.MayCheck)
 	switch own := slices.IndexFunc(c.Providers, func(p fleet.Cover) bool { return p.Node == g.env.ID }); {
-	case own < 0 || c.Providers[own].CheckerVRAM > 0 && !q.GatewayOnly:
+	case own < 0 || g.env.IsTeam() && c.Providers[own].CheckerVRAM > 0 && !q.GatewayOnly:
 	case len(c.Providers) == 1:
 		rep.Why = wire.WhyOnlyGateway
 	default:
-		rep.Why = cmp.Or(rep.Why, "no other machine can check the results of the gateway's own node")
+		rep.Why = cmp.Or(rep.Why, wire.WhyAlsoGateway)
 	}
 	return rep, err
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -62,5 +63,20 @@ func TestJobTooLargeForEveryCheckerIsUnchecked(t *testing.T) {
 			}
 		}
 		checkBalances(t, m, c, 0, nil)
+	})
+}
+
+func TestQuoteOfTheGatewaysOwnNodeIsUnchecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t)
+		m.Gate.Stop()
+		m.Gate.Config.Provider, m.Gate.Config.Workers.Device = true, "cpu"
+		m.Gate.Start()
+		time.Sleep(time.Minute)
+		r, _ := adding(1, 1, 0)
+		f := orFatal(m.FundedClient().Forecast(t.Context(), r))(t)
+		if f.Check != record.Unchecked || f.CheckNote != wire.WhyOnlyGateway {
+			t.Errorf("the quote has the checks %v, because %q", f.Check, f.CheckNote)
+		}
 	})
 }

@@ -65,9 +65,12 @@ type CheckableReply struct {
 	ExceedsGateway bool `cbor:"3,keyasint,omitempty"`
 }
 
-// WhyOnlyGateway is the CheckableReply.Why of a team's job that only the gateway's own node can run, and no other
-// machine can check. The job still allows checks, because another machine may join while it runs.
-const WhyOnlyGateway = "only the gateway's own node fits the job, and no other machine may check it"
+// These are values of CheckableReply.Why for a job that the gateway's own node can run, where no other machine checks
+// that node. The job still allows checks, because another machine may join while it runs.
+const (
+	WhyOnlyGateway = "only the gateway's own node fits the job, and no other machine checks it"
+	WhyAlsoGateway = "no other machine checks the results of the gateway's own node"
+)
 
 // VerifyError returns the refusal of a job with record.CheckAll, or nil.
 func (r CheckableReply) VerifyError() error {
