@@ -4,14 +4,12 @@ Only a graph whose inputs have not reached the device yet is compared, so the co
 """
 
 import math
-from contextlib import nullcontext
 
 import torch
 from torch.fx import GraphModule
 
 from .._base import cache
 from .._capture.recording import Recording
-from .._client.warm_up import compiling_runner
 from .._compile.compare import (
     GraphInterpreter,
     Outcome,
@@ -28,8 +26,6 @@ from .buffers import Buffer, Zeros
 from .eager import evaluate, pending_elements
 from .segment import Segment
 
-_SLOW_BYTES = 256 << 20  # Comparing a step with this many bytes of results takes seconds.
-
 
 def compare(segment: Segment, recording: Recording, graph: GraphModule) -> None:
     """Raises Unsupported if a lowered graph gives other results than its calls. It warns if it cannot tell."""
@@ -41,9 +37,7 @@ def compare(segment: Segment, recording: Recording, graph: GraphModule) -> None:
     recording.bytes = sum(math.prod(layout.shape) * layout.dtype.itemsize for layout in created)
     try:
         require_memory(recording)
-        comparison = _Comparison(segment, recording, graph, require_time(recording))
-        with compiling_runner() if recording.bytes >= _SLOW_BYTES else nullcontext():  # The quote comes next.
-            comparison.run()
+        _Comparison(segment, recording, graph, require_time(recording)).run()
     except TooLarge as reason:
         warn_skipped(str(reason), "the first step")
         return
@@ -73,9 +67,8 @@ class _Comparison:
         state = torch.default_generator.get_state()
         try:
             with SameValues((), {}, self._seconds):
-                eager = evaluate(self._segment.entries, inputs.__getitem__)
+                eager = evaluate(self._segment.entries, inputs.__getitem__, set(self._outputs.values()))
             want = {name: eager[buffer] for name, buffer in self._outputs.items()}
-            del eager
             results = GraphInterpreter(self._graph).call([*inputs.values(), torch.zeros(0)])
         finally:
             torch.default_generator.set_state(state)

@@ -1,6 +1,6 @@
 """Runs queued calls with PyTorch on the client."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -26,12 +26,15 @@ def laid_out(elements: torch.Tensor, buffer: Buffer) -> torch.Tensor:
     return buffer.layout.empty().copy_(elements.reshape(shape) if elements.numel() else torch.empty(shape))
 
 
-def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]) -> dict[Buffer, torch.Tensor]:
-    """Runs entries with PyTorch, and returns the final elements of every buffer that they use.
+def evaluate(
+    entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor], wanted: Container[Buffer]
+) -> dict[Buffer, torch.Tensor]:
+    """Runs entries with PyTorch, and returns the final elements of the wanted buffers that they use.
 
     The function initial gives the elements of a buffer before the entries, which are not changed.
     """
     written = {entry.operands[i].buffer for entry in entries for i in entry.signature.written}
+    last_uses = {value.buffer: entry for entry in entries for value in (*entry.operands, *entry.results)}
     elements: dict[Buffer, torch.Tensor] = {}
     for entry in entries:
         for buffer in (value.buffer for value in entry.operands):
@@ -52,6 +55,9 @@ def evaluate(entries: Sequence[Entry], initial: Callable[[Buffer], torch.Tensor]
             # The meta function may promise a result that the real operator leaves out.
             is_missing = result is None or result.numel() != buffer.layout.empty().numel()
             elements[buffer] = buffer.layout.empty().zero_() if is_missing else laid_out(result, buffer)
+        for buffer in (value.buffer for value in (*entry.operands, *entry.results)):
+            if last_uses[buffer] is entry and buffer not in wanted:
+                elements.pop(buffer, None)
     return elements
 
 

@@ -275,20 +275,23 @@ class Executor:
         is_model = any(x.is_parameter for x in initial)
         if entries and is_model and not is_before_quote:
             return False  # Results that depend on parameters always come from the device, even for a small model.
-        buffer.mirror = evaluate(entries, initial.__getitem__)[buffer] if entries else initial[buffer]
+        buffer.mirror = evaluate(entries, initial.__getitem__, {buffer})[buffer] if entries else initial[buffer]
         return True
 
     def _ahead_of(self, buffer: Buffer, changed: set[Buffer]) -> list[Buffer]:
         """Returns the buffers to fetch along with one that the script reads, which are those with the next IDs.
 
         A script that saves a model reads one weight after another, so the amount grows with each consecutive read.
+        It leaves out the optimizer's state, which follows the weights.
         """
         room = _READ_AHEAD[min(self._reads_in_a_row, len(_READ_AHEAD) - 1)]
         self._reads_in_a_row += 1
         ahead: list[Buffer] = []
         for id in sorted(id for id in self._stored if id > (buffer.id or 0)):
             other = self._stored[id]
-            if other.mirror is None and other not in changed and other.owner() is not None and _bytes(other) <= room:
+            is_alike = other.is_parameter or not buffer.is_parameter or _elements(other) <= _SMALL
+            is_missing = other.mirror is None and other not in changed and other.owner() is not None
+            if is_alike and is_missing and _bytes(other) <= room:
                 room -= _bytes(other)
                 ahead.append(other)
         return ahead
@@ -464,9 +467,8 @@ class Executor:
         self._statistics.note_client_call(name_of(entry.signature.op), "the mesh lacks it", size, entry.location)
         downloaded = self._download(operands, ends_first_step=False)
         if self._damage.sound_entries([entry]):
-            elements = evaluate([entry], downloaded.__getitem__)
-            for buffer in changed_buffers([entry]):
-                buffer.upload = elements[buffer]
+            for buffer, elements in evaluate([entry], downloaded.__getitem__, set(changed_buffers([entry]))).items():
+                buffer.upload = elements
 
     def _add_run(self, segment: Segment, compiled: Compiled, ids: Sequence[int], targets: Sequence[Buffer]) -> None:
         """Adds a run that stores its results under some IDs, which are those of the targets unless it is a preview."""

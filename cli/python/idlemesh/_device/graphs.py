@@ -4,7 +4,7 @@ import itertools
 import math
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ from .._base.source import Location
 from .._base.tree import Array
 from .._capture.recording import Recording, schema_of
 from .._capture.scalars import HostValues, Slots
+from .._client.warm_up import compiling_runner
 from .._compile.program import HOST_VALUES, Program
 from .._compile.replay import lower, refused_call
 from .._compile.updates import order_unchecked
@@ -165,12 +166,15 @@ class Graphs:
         """Returns a graph for exactly this segment's sizes, or Refused if the segment cannot be lowered."""
         _announce(recording)
         encoder = _Encoder(recording, slots)
-        with collecting_rarely():
+        # The first quote comes next. Lowering leaves cores free to prepare it, whereas the comparison takes them all.
+        is_slow_start = self.count == 0 and len(recording.calls) >= _ANNOUNCED_CALLS
+        with compiling_runner() if is_slow_start else nullcontext(), collecting_rarely():
             try:
                 lowered = lower(recording, slots, stacks_results=False)
             except Exception as e:  # noqa: BLE001 - PyTorch has accepted the calls, so the client can run them.
                 call = refused_call(e)
                 return Refused(None if call is None else segment.positions[call])
+        with collecting_rarely():
             if not slots.size:
                 self._check(segment, recording, lowered)
             order_unchecked(lowered.graph)

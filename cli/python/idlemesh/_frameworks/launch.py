@@ -135,6 +135,8 @@ def _guard_job(is_dry_run: bool, has_budget: bool, options: Mapping[str, Any]) -
 
 def _install(driver: Driver) -> None:
     """Prepares the libraries. The random generators are seeded from the run's ID, so it can be continued unseeded."""
+    # OpenMP's threads would spin after each copy of a batch, on cores that the loader's workers or a provider need.
+    os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
     seed = zlib.crc32(driver.attachment.id.encode())
     random.seed(seed)
     np.random.seed(seed)
