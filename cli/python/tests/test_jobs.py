@@ -38,9 +38,11 @@ def test_exceptions_name_the_cause(tmp_path):
 
 
 def test_quote_says_why_a_job_goes_unchecked():
-    checked, unchecked = idlemesh.quote("hello"), idlemesh.quote("hello", audit="none")
-    assert (checked.checks, unchecked.checks) == ("whole", "none")
-    assert "unchecked" not in str(checked) and f"unchecked, because {unchecked.checks_reason}" in str(unchecked)
+    own, unaudited = idlemesh.quote("hello"), idlemesh.quote("hello", audit="none")
+    assert (own.checks, unaudited.checks) == ("none", "none")
+    assert "unchecked, because only the gateway's own node fits" in str(own)
+    assert unaudited.checks_reason != own.checks_reason and f"because {unaudited.checks_reason}" in str(unaudited)
+    assert "unchecked" not in str(idlemesh.quote("hello", verify=True))
 
 
 def test_submit_warns_of_a_job_that_goes_unchecked(monkeypatch):
