@@ -50,6 +50,12 @@ for step, x in enumerate(inputs):
     torch.distributions.Normal(0, scales).log_prob(x[:, :3].to(device)).mean().backward()
     optimizer.step()
 """
+# The forward pass changes the statistics, and AdamW overwrites the weights. Neither may leave a step half done.
+NORMALIZED = """
+model = torch.nn.Sequential(torch.nn.BatchNorm1d(6), model).to(device)
+optimizer = torch.optim.AdamW(model.parameters(), 0.05)
+train(labels, lambda step, logits, y: logits.argmax(1) + 3 * (step == 2))
+"""
 
 
 def run_notebook(directory, *cells):
@@ -70,9 +76,9 @@ def _text(output):
 def test_notebook_keeps_the_model_that_it_would_have_locally(tmp_path):
     cells = [SET_UP, MODEL, TRAIN, MODEL, TRAIN, BAD_LABEL, SHOW, INTERRUPT, SHOW, TRAIN, TRAIN, SHOW]
     cells += [LATE_FAILURE.format(step=2), SHOW, "print(earlier.tolist())", LATE_FAILURE.format(step=0), TRAIN, SHOW]
-    cells += [FAILED_ASSERTION, SHOW]
+    cells += [FAILED_ASSERTION, SHOW, NORMALIZED, SHOW, "print(model[0].running_mean.tolist())"]
     local = run_notebook(tmp_path, *cells)
-    ending = ["model[2].bias[:2] * 0 + 1", "import idlemesh; idlemesh.attach(max_total=3)"]
+    ending = ["model[0].bias[:2] * 0 + 1", "import idlemesh; idlemesh.attach(max_total=3)"]
     ending.append("print(idlemesh.attach().jobs[-1])")
     _, *got, shown, summary, last_job = run_notebook(tmp_path, "%load_ext idlemesh", *cells, *ending)
     for cell, ours, theirs in zip(cells, got, local, strict=True):
@@ -80,7 +86,7 @@ def test_notebook_keeps_the_model_that_it_would_have_locally(tmp_path):
             assert not list(differences(json.loads(ours), json.loads(theirs))), cell
         else:
             assert ours == ("JobFailed" if "argmax" in cell else theirs), cell
-    assert local.count("IndexError") == 3 and "KeyboardInterrupt" in local and "ValueError" in local
+    assert local.count("IndexError") == 4 and "KeyboardInterrupt" in local and "ValueError" in local
     assert shown == "tensor([1., 1.], device='cuda:0', grad_fn=<AddBackward0>)"
     assert "batches ran on the mesh" in summary and "jobs: 3" in summary
     job = idlemesh.Job(last_job.strip())
