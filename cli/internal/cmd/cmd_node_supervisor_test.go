@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/node"
 )
@@ -45,6 +47,24 @@ func TestFailureAfterARestartIsReported(t *testing.T) {
 		})
 		if !errors.Is(err, failure) {
 			t.Errorf("got %v, want %v", err, failure)
+		}
+	})
+}
+
+func TestRestartWaitsForANodeThatStopsSlowly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		base := filepath.Join(t.TempDir(), "node")
+		previous, err := localnode.TakeNodeLock(base)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(5*localnode.CloseTime, func() { _ = previous.Release() })
+		next, err := lockNode(t.Context(), base, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := next.Release(); err != nil {
+			t.Error(err)
 		}
 	})
 }

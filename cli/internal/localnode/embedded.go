@@ -175,8 +175,8 @@ func (r *Running) addrs() map[record.NodeID]string {
 }
 
 // Stop shuts the node down and releases the node lock. It waits at most CloseTime. Giving up is safe, because
-// acknowledged entries are already durable and the process is about to exit. In that case the lock stays held until
-// the node does stop, so that no other process tries to use its port and ledger.
+// acknowledged entries are already durable. In that case the lock stays held until the node does stop, so that no
+// other node tries to use its port and ledger.
 func (r *Running) Stop() error {
 	err := r.shutdown()
 	select {

@@ -27,7 +27,7 @@ func WatchRoles(home string, m SignedMesh, node record.NodeID) func() bool {
 		}
 		had, has := wire.RolesIn(m.Value, node), wire.RolesIn(now.Value, node)
 		isRestored := now.Value.Founding().MemberChanges() > m.Value.MemberChanges()
-		return has&^had != 0 || isRestored && had != 0
+		return has&^had != 0 || isRestored && had != wire.Anyone
 	}
 }
 

@@ -115,6 +115,7 @@ func (m team) loseFirstMachine() {
 	m.Match(m.say(provider, "mesh", "invitation", "list"), "revoked")
 
 	m.AwaitOutput("copies of the ledger: on 1 other", provider, "mesh", "status")
+	equal(m.TB, "a node without a role has restarted", strings.Contains(m.LogOf(colleague), "restarting"), false)
 	m.say(provider, "mesh", "keeper", "add", "carl")
 	m.AwaitOutput(`votes`, provider, "mesh", "keeper", "list")
 }
