@@ -125,9 +125,11 @@ func (g *Gateway) checkable(ctx context.Context, _ wire.Caller, q wire.Checkable
 	if err != nil || rep.No || q.Job.Quote.Terms.Check == record.CheckAll {
 		return rep, err
 	}
-	c, err := g.fleet.Coverage(ctx, q.Job, g.verifier.MayCheck)
+	// Only a team samples the gateway's own node, so a market's gateway need not look for checkers.
+	mayCheckOwn := func(id record.NodeID) bool { return g.env.IsTeam() && !q.GatewayOnly && g.verifier.MayCheck(id) }
+	c, err := g.fleet.Coverage(ctx, q.Job, mayCheckOwn)
 	switch own := slices.IndexFunc(c.Providers, func(p fleet.Cover) bool { return p.Node == g.env.ID }); {
-	case own < 0 || g.env.IsTeam() && c.Providers[own].CheckerVRAM > 0 && !q.GatewayOnly:
+	case own < 0 || c.Providers[own].CheckerVRAM > 0:
 	case len(c.Providers) == 1:
 		rep.Why = wire.WhyOnlyGateway
 	default:

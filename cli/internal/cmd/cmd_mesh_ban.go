@@ -98,12 +98,15 @@ func (t commands) postBan(c *cli.Context, subject string, until record.Millis) e
 		if !cl.IsTeam() {
 			return nil
 		}
-		return cmp.Or(checkNoOperator(ctx, c, cl, b), checkNoWayBack(ctx, c, cl, b), approveAlone(c, cl.Mesh().Value))
+		if err := cmp.Or(checkNoOperator(ctx, c, cl, b), checkInvitationsRevocable(ctx, c, cl, b)); err != nil {
+			return err
+		}
+		return approveAlone(c, cl.Mesh().Value)
 	})
 	if err == nil {
 		err = t.ledger().Approved(c, record.Entry{Kind: record.TypeBan, Ban: &b}, nil)
 	}
-	if err != nil || !term.InTeam(c) || until == 0 || b.Key == (record.NodeID{}) || c.IsSet("approval-out") {
+	if err != nil || !term.InTeam(c) || !postsKeyBan(c, b) {
 		return err
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
@@ -128,10 +131,15 @@ func checkNoOperator(ctx context.Context, c *cli.Context, cl *client.Client, b r
 	return usageOf(c, "meshctl mesh operator list", "%s is an operator, and cannot be banned", b.Key.Short())
 }
 
-// checkNoWayBack refuses a ban that its member could undo by joining again with a new key. Only an operator can revoke
-// the invitations that the member knows.
-func checkNoWayBack(ctx context.Context, c *cli.Context, cl *client.Client, b record.Ban) error {
-	if b.Until == 0 || b.Key == (record.NodeID{}) || c.IsSet("approval-out") || cl.IsOperator() {
+// postsKeyBan reports whether the command bans a key. It may instead ban a module, lift a ban or only approve one.
+func postsKeyBan(c *cli.Context, b record.Ban) bool {
+	return b.Until != 0 && b.Key != (record.NodeID{}) && !c.IsSet("approval-out")
+}
+
+// checkInvitationsRevocable refuses a ban if the member knows an open invitation that this user cannot revoke. The
+// member could otherwise join again with a new key.
+func checkInvitationsRevocable(ctx context.Context, c *cli.Context, cl *client.Client, b record.Ban) error {
+	if !postsKeyBan(c, b) || cl.IsOperator() {
 		return nil
 	}
 	banned, err := findSubject(ctx, cl, b.Key)
@@ -142,8 +150,9 @@ func checkNoWayBack(ctx context.Context, c *cli.Context, cl *client.Client, b re
 	if err != nil || len(known) == 0 {
 		return err
 	}
-	return &term.Refusal{Status: 4, Next: "have an operator run: meshctl mesh invitation revoke " + known[0].Short(),
-		Text: "mesh ban add: the member could join again with the open invitation " + known[0].Short()}
+	open := known[0].Short()
+	return &term.Refusal{Status: 4, Next: "have an operator run: meshctl mesh invitation revoke " + open,
+		Text: "mesh ban add: " + b.Key.Short() + " could join again with the open invitation " + open}
 }
 
 type banView struct {

@@ -294,11 +294,11 @@ func holderOf(c *cli.Context, addr string, id record.NodeID) localnode.Holder {
 
 // lockNode takes the lock that allows only one process to run the node. If another process holds the lock, lockNode
 // waits for up to the given duration, because that process may be about to exit.
-func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
+func lockNode(ctx context.Context, base string, wait time.Duration) (*localnode.NodeLock, error) {
 	if localnode.LockPID(base) == os.Getpid() { // The node is restarting, and the previous one may not have stopped yet.
-		idle = max(idle, time.Minute)
+		wait = max(wait, time.Minute)
 	}
-	for end := time.Now().Add(idle); ; {
+	for end := time.Now().Add(wait); ; {
 		s, err := localnode.TakeNodeLock(base)
 		if !errors.Is(err, localnode.ErrTaken) {
 			return s, err

@@ -91,6 +91,17 @@ def test_saving_a_model_reads_ahead(link):
         assert session.statistics.waits.total() <= 2
 
 
+def test_saving_a_model_leaves_the_optimizers_state_on_the_device(link):
+    with on_mesh(link):
+        model = nn.Sequential(*(nn.Linear(80, 80) for _ in range(4)))
+        optimizer = torch.optim.AdamW(model.parameters())
+        model(torch.ones(80)).sum().backward()
+        optimizer.step()
+        for p in model.parameters():
+            p.tolist()
+        assert all(optimizer.state[layer.weight]["exp_avg"]._value.buffer.mirror is None for layer in model)
+
+
 def test_wait_before_backward_keeps_a_large_step_whole(link, monkeypatch):
     def train():
         model, seen = language_model(), []

@@ -42,7 +42,8 @@ def test_quote_says_why_a_job_goes_unchecked():
     assert (own.checks, unaudited.checks) == ("none", "none")
     assert "unchecked, because only the gateway's own node fits" in str(own)
     assert unaudited.checks_reason != own.checks_reason and f"because {unaudited.checks_reason}" in str(unaudited)
-    assert "unchecked" not in str(idlemesh.quote("hello", verify=True))
+    verified = idlemesh.quote("hello", verify=True)
+    assert verified.checks == "whole" and "unchecked" not in str(verified)
 
 
 def test_submit_warns_of_a_job_that_goes_unchecked(monkeypatch):

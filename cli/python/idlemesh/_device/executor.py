@@ -282,7 +282,7 @@ class Executor:
         """Returns the buffers to fetch along with one that the script reads, which are those with the next IDs.
 
         A script that saves a model reads one weight after another, so the amount grows with each consecutive read.
-        It leaves out the optimizer's state, which follows the weights.
+        A read of a weight fetches no large tensor but other weights, because the optimizer's state follows them.
         """
         room = _READ_AHEAD[min(self._reads_in_a_row, len(_READ_AHEAD) - 1)]
         self._reads_in_a_row += 1
