@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"idlemesh/gpu/device/internal/simt"
@@ -69,40 +68,38 @@ func (d *Device) chooseAll(report func(Step)) (all []kernel.Choice) {
 func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Duration, report func(Step)) error {
 	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota}
 	defer x.s.Close()
-	var copied, exact, fast, half, prefill, q4, q8 uint64
+	var copied, exact, half, prefill, q4, q8 uint64
 	all := []benchmark{
 		{"copy", x.setupStream, x.copy, &copied},
 		{"decode Q4_K", nil, x.linear(kernel.Q4K, 1), &q4},
 		{"decode Q8_0", nil, x.linear(kernel.Q80, 1), &q8},
 		{"prefill Q4_K", nil, x.linear(kernel.Q4K, prefillRows), &prefill},
 		{"gemm", x.setupGEMM, x.gemm(kernel.Gemm), &exact},
-		{"gemm_fast", nil, x.gemm(kernel.GemmFast), &fast},
-		{"gemm_f16", nil, x.gemm(kernel.GemmF16), &half},
+		{"gemm_half", nil, x.gemm(kernel.GemmHalf), &half},
 	}
 	if err := x.runAll(ctx, all, limit, report); err != nil {
 		return err
 	}
-	var cuBLAS, peak uint64
-	if i := slices.IndexFunc(r.Choices, func(c kernel.Choice) bool { return c.Name == simt.CuBLAS }); i >= 0 {
-		// gemm_fast does not run cuBLAS if that lost its trial, so its speed then follows from the trial.
-		cuBLAS = fast
-		if !r.Choices[i].Used {
-			cuBLAS = uint64(r.Choices[i].Speedup * float64(exact))
-		}
+	sgemm, errSingle := d.cuBLASRatio("cuBLAS SGEMM", kernel.F32)
+	bfloat16, errHalf := d.cuBLASRatio("cuBLAS in bfloat16", kernel.BF16)
+	if err := errors.Join(errSingle, errHalf); err != nil {
+		return err
 	}
+	var peak uint64
 	memory := "copy kernel"
 	if b, ok := d.b.(interface{ PeakBandwidth() uint64 }); ok && b.PeakBandwidth() > 0 {
 		peak, memory = b.PeakBandwidth(), "peak bandwidth"
 	}
-	product := func(name string, speed uint64) kernel.Ratio {
-		return kernel.Ratio{Name: name, Unit: "FLOP", Speed: speed, Baseline: cuBLAS, BaselineName: "cuBLAS SGEMM"}
+	product := func(name string, speed uint64, against kernel.Ratio) kernel.Ratio {
+		against.Name, against.Speed = name, speed
+		return against
 	}
 	stream := func(name string, speed uint64) kernel.Ratio {
 		return kernel.Ratio{Name: name, Unit: "B", Speed: speed, Baseline: cmp.Or(peak, copied), BaselineName: memory}
 	}
 	r.Ratios = []kernel.Ratio{
-		product("gemm", exact), product("gemm_f16", half),
-		product(fmt.Sprint("prefill Q4_K, ", prefillRows, " rows"), prefill),
+		product("gemm", exact, sgemm), product("gemm_half", half, bfloat16),
+		product(fmt.Sprint("prefill Q4_K, ", prefillRows, " rows"), prefill, sgemm),
 		stream("decode Q4_K", q4), stream("decode Q8_0", q8), stream("copy", copied),
 	}
 	workloads, skipped := selectWorkloads(d.Info().OnCPU(), exact, d.maxQuota)
@@ -116,6 +113,17 @@ func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Durat
 	estimated, err := d.compareWithEstimates(ctx, workloads, report)
 	r.Ratios = append(r.Ratios, estimated...)
 	return err
+}
+
+// cuBLASRatio returns a ratio that has only its baseline, which is zero on a device without cuBLAS.
+func (d *Device) cuBLASRatio(name string, inputs kernel.DType) (r kernel.Ratio, err error) {
+	r = kernel.Ratio{Unit: "FLOP", BaselineName: name}
+	if b, ok := d.b.(interface {
+		CuBLASRate(kernel.DType, uint32) (uint64, error)
+	}); ok {
+		r.Baseline, err = b.CuBLASRate(inputs, gemmSize)
+	}
+	return r, err
 }
 
 // prefillRows is the number of tokens in the prefill benchmark.

@@ -154,6 +154,7 @@ func validCommands() map[string]kernel.Command {
 			Op: kernel.SDPABack, M: 3, N: 2, K: 4, L: 1, Dst: d, A: a, B: b, C: c, Params: [10]uint32{4: 1, 5: 3, 9: 2},
 		},
 		"gemm_rotated": {Op: kernel.GemmRotated, M: 2, N: 32, K: 3, Dst: d, A: a, B: typed(2, kernel.Q80)},
+		"gemm_half":    {Op: kernel.GemmHalf, M: 2, N: 32, K: 3, Dst: d, A: a, B: typed(2, kernel.Q80)},
 		"gemm_experts": {
 			Op: kernel.GemmExperts, M: 2, N: 32, K: 3, L: 5, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
 		},

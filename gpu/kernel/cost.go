@@ -18,13 +18,13 @@ const (
 
 // RotatedListFactor is the number of FLOP of GemmRotated that count as one towards MaxFLOP. It is about the gain of
 // int8 on a GPU without tensor cores. The limit would otherwise divide the layers of a large model into parts that each
-// quantize the same operand.
+// quantize the same operand. GemmHalf has half this factor.
 const RotatedListFactor = 4
 
 // InList returns what c counts towards the limits of a list, as the cost of a command of the given kernel.
 func (c Cost) InList(op Op) Cost {
-	if op == GemmRotated {
-		c.FLOP /= RotatedListFactor
+	if op.IsScaled() {
+		c.FLOP /= uint64(RotatedListFactor / op.IntegerBytes())
 	}
 	return c
 }
@@ -64,6 +64,8 @@ func (r Reference) For(c *Command) Reference {
 		if r.Kernels >= 7 {
 			r.FLOPS = mul(r.FLOPS, Int8Speedup)
 		}
+	case GemmHalf:
+		r.FLOPS = mul(r.FLOPS, HalfSpeedup)
 	case GemmF16:
 		if c.A.Type == F32 && c.B.Type == F32 {
 			r.FLOPS = mul(r.FLOPS, HalfSpeedup)

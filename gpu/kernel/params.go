@@ -3,7 +3,7 @@ package kernel
 // This file names the indexes of Command.Params. Specs gives the meaning and the encoding of each parameter.
 
 // These are the parameters of Gemm, GemmFast and GemmF16. GemmGGUFBack has only GemmLeadA, and
-// GemmRotated only the leading dimensions.
+// GemmRotated and GemmHalf only the leading dimensions.
 const (
 	GemmLeadA = iota // leading dimension, in elements
 	GemmLeadB

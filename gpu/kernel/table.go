@@ -92,7 +92,7 @@ Since version 7, B may be 29 MXFP4, in blocks of 32. A block is a byte e and 16 
 Cost: as in gemm_q8.`,
 		"MNK-", activation | Lanes | Chain, 1, false, gemmWeights},
 	{GemmFast, "gemm_fast", "4", false, `Dst = the result of gemm, with the sum in any order
-Operands, flags, Params and cost as in gemm. A GPU may use cuBLAS; a CPU runs gemm.`,
+Operands, flags, Params and cost as in gemm. Every device runs gemm, but a node below level 10 may use cuBLAS.`,
 		"MNK?", TransA | TransB | activation, 8, false, gemm},
 	{Conv2D, "conv2d", "1", true, `Dst[M,N,h',w'] = act(A[M,K,h,w] convolved with B[N,K/L,kh,kw] + C[N])
 M images, K channels in L groups (0: 1), N filters; C (bias) is optional. Flags: one of ReLU, GELU, SiLU.
@@ -111,7 +111,7 @@ Sizes and Params as in conv2d. The sum for a weight is one chain over image, row
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP; each operand once.`,
 		"MNK?", 0, 8, false, conv2dBackFilter},
 	{GemmF16, "gemm_f16", "4", false, `Dst = the result of gemm_fast, for which A and B may be rounded to binary16
-A GPU may use fp16 tensor cores with binary32 sums; a CPU runs gemm. The result is unspecified if an element of A or B is not finite in binary16.`,
+Every device runs gemm, but a node below level 10 may use fp16 tensor cores with binary32 sums. The result is unspecified if an element of A or B is not finite in binary16.`,
 		"MNK?", TransA | TransB | activation, 8, false, gemm},
 	{WinogradInput, "winograd_input", "4", true,
 		`Dst[36,N,L] = the input transform of Winograd's F(4×4, 3×3) convolution for L tiles of A[M,N,h,w]
@@ -256,7 +256,7 @@ Cost: as in attention, and the size of C.`,
 		"MNKL", Causal, 6, false, attentionPaged},
 	{AttentionF16, "attention_f16", "4", false,
 		`Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
-Operands, flags, Params and cost as in attention, or as in attention_paged if Params[5] is not 0. A GPU may use fp16 tensor cores and an online softmax; a CPU runs attention. The result is unspecified if a query, key or value is not finite in binary16.`,
+Operands, flags, Params and cost as in attention, or as in attention_paged if Params[5] is not 0. Every device runs attention, but a node below level 10 may use fp16 tensor cores and an online softmax. The result is unspecified if a query, key or value is not finite in binary16.`,
 		"MNKL", Causal, 6, false, anyAttention},
 	{KVPack, "kv_pack", "5", true,
 		`rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
@@ -285,14 +285,15 @@ A[S,M,N,K] holds the queries, and K is at most 256. B holds the keys [S,R,L,K] a
 Params: 0..3 seed and counter as in random; 4 S; 5 R, at most 2^15; 6 scale, 7 dropout rate as binary32, from +0 to below 1; 8 the first tile; 9 the number of tiles, at most 2^16.
 A tile is a block of up to 128 tokens of one head. Tiles are numbered by sequence, block and head, and there are fewer than 2^31. Other tiles of Dst are left unchanged. A tile has R rows, but with Causal at most 128·(block + 1).
 For a token and each of its tile's rows: z = scale·(the sum of query·key as in gemm), plus the mask, or -Inf if the token does not see the row. With m the largest z, p is 0 if m is -Inf, NaN if m is +Inf or a z is NaN, and otherwise as in softmax. For token i of tile t and row r, u is uniform element (128·t + i)·R' + r of random, where R' is R rounded up to a multiple of 4. f = 1/(1 - rate) if u < 1 - rate, else 0. Dst = the sum of (p·f)·value as in gemm.
+Since version 9, the flag HalfScores (0x20) computes the sum of query·key as in gemm_half.
 Cost: 4·K + 24 FLOP for each token and row of the tiles, 40 more with dropout; the tiles' share of each operand once. For the FLOP, K counts as at least 16, and a tile's tokens as at least 32.`,
-		"MNKL", Causal | Masked | maskAxes, 10, false, sdpa},
+		"MNKL", Causal | Masked | maskAxes | HalfScores, 10, false, sdpa},
 	{SDPABack, "sdpa_back", "7", true,
 		`Dst = the gradients of sdpa's queries, keys and values, concatenated; C[S,M,N,K] is the output gradient
-A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm.
+A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm. With HalfScores, the sum of C·value is as in gemm_half.
 Each tile in ascending order adds to the gradients of its rows, so zero those first. It adds the sum over its tokens, as in gemm, of s·query for a key and of (p·f)·C for a value. The bits do not depend on how the tiles are divided among commands.
 Cost: as in sdpa, with 10·K in place of 4·K.`,
-		"MNKL", Causal | Masked | maskAxes, 10, false, sdpa},
+		"MNKL", Causal | Masked | maskAxes | HalfScores, 10, false, sdpa},
 	{Rotary, "rotary", "7", true,
 		`Dst[m,n,k,i] = A[m,n,k,i]·B[0,n,i] + A[m,n,k,(i + L/2) mod L]·B[1,n,i], for A[M,N,K,L] and B[2,N,L]
 This is rope with the flag Halves, for tables of cosines and signed sines that the caller has computed. L is even. Each product is rounded.
@@ -385,7 +386,15 @@ Each row of op(A) and each column of op(B) is padded with zeros to whole blocks.
 m is the largest |v[i]| of a block of A, and the largest |v[2i]| + |v[2i+1]| of a block of B. An integer is v[i]·(127/max(m, 2^-100)), rounded to binary32 and then to an integer, ties to even. The scale is m·0x1.020408p-10 with its last two bits cleared. It is NaN if some v[i] is, or if m is at least 2^100.
 The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d·scale of A, scale of B, sum). Then C is added. A product therefore keeps its bits if it is divided along M or N, or along K between blocks.
 Cost: 2·M·N·K FLOP; the elements of each operand once, Dst twice with AddTo, and 2·(M + N)·K bytes. A quarter of the FLOP count towards the limit of a list.`,
-		"MNK-", TransA | TransB | AddTo, 3, false, gemmRotated},
+		"MNK-", TransA | TransB | AddTo, 3, false, gemmScaled},
+	{GemmHalf, "gemm_half", "9", true,
+		`Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
+Operands, flags and Params as in gemm_rotated. K is at most 2^16.
+Each row of op(A) and each column of op(B) is padded with zeros to whole blocks. In a block, r is the power of two for which r·max(2^-100, every |v[i]|) is at least 2 and below 4. For j < 4, s[j] is a chain from +0 of the fused squares of r·v[j], r·v[j+4] and so on. n = sqrt((s[0] + s[1]) + (s[2] + s[3])).
+An integer is v[i]·((4080/max(n, 2^-10))·r), rounded to binary32, then to an integer and then to binary16, each with ties to even. The scale is (n/4080)/r. It is NaN if some v[i] is not finite.
+The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d, scale of A·scale of B, sum). Then C is added. Every partial sum of d is below 2^24, so binary32 holds it exactly. A product keeps its bits if it is divided along M or N, or along K between blocks.
+Cost: as in gemm_rotated, with 4·(M + N)·K bytes for the integers. Half of the FLOP count towards the limit of a list.`,
+		"MNK-", TransA | TransB | AddTo, 3, false, gemmScaled},
 }
 
 // tableIndex maps an Op to its index in Specs plus one. Zero means that no such kernel exists.

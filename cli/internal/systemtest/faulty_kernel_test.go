@@ -62,10 +62,6 @@ func (m faultyMesh) output(party string, args ...string) string {
 // plant makes one kernel faulty, and has the parties forget what they have learnt about kernels.
 func (m faultyMesh) plant(fault string) {
 	m.WriteFile("faulty", []byte(fault))
-	m.Check(os.RemoveAll(m.Path("lib/libcublas.so.13")))
-	if fault == "cublas" {
-		m.library("libcublas.so.13", "gpu/device/cuda/testdata/libcublas.c", "-DFAULTS")
-	}
 	for _, pattern := range []string{"kernels-off-*", "jit"} {
 		files, _ := filepath.Glob(m.Path("*", "*", "workers", pattern))
 		for _, file := range files {

@@ -381,7 +381,7 @@ func activate(act uint16, v float32) float32 {
 	return v
 }
 
-func pick(yes bool, a, b int) int {
+func pick[T any](yes bool, a, b T) T {
 	if yes {
 		return a
 	}

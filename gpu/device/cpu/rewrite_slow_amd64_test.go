@@ -61,7 +61,7 @@ func TestRewrittenAssembly(t *testing.T) {
 		fmt.Sprintf("var kernelNames = [...]string{\"%s\"}\n", strings.Join(names, `", "`))
 	testWithOverlay(t, files, "TestErrorInAnyKernelCausesTheFallback", "TestEveryInstructionSetReproducesTheGoldenVectors",
 		"TestWeightsMakeTheSameBits", "TestVectorsMakeTheSameBits/bytes",
-		"TestRotatedProductsHaveTheSameBitsWithEveryInstructionSet", "TestRotatedProductsOfExtremeBlocksAreNearlyExact")
+		"TestScaledProductsHaveTheSameBitsWithEveryInstructionSet", "TestRotatedProductsOfExtremeBlocksAreNearlyExact")
 }
 
 // plantError makes the kernel set reached[i], and return at once if planted[i] is set.

@@ -35,7 +35,7 @@ type call struct {
 	queue        rangeQueue
 	p            matmul
 	tiled        tiledPass
-	rotated      rotatedProduct
+	scaled       scaledProduct
 	conv         convolution
 	tile         weightTile
 	stats        []float32 // inverse standard deviation and mean of each row, for normBack
@@ -62,8 +62,8 @@ func (o *call) run() error {
 		o.gemmQuantized()
 	case kernel.GemmAffine:
 		o.gemmAffine()
-	case kernel.GemmRotated:
-		o.gemmRotated()
+	case kernel.GemmRotated, kernel.GemmHalf:
+		o.gemmScaled()
 	case kernel.GemmGGUF:
 		o.gemmWeights()
 	case kernel.GemmGGUFBack:

@@ -153,9 +153,22 @@ func (w *sdpaWorker) scoreRow(scores []float32, token int) []float32 {
 }
 
 func (w *sdpaWorker) scoresOf(dst []float32, tokens, rows matrix, scale float32) {
-	w.multiply(matmul{
-		m: w.tokens, n: w.rows, k: int(w.c.K), a: tokens, b: rows.transposed(), dst: w.scoreMatrix(dst), alpha: scale,
-	}, 1)
+	dim := int(w.c.K)
+	if w.c.Flags&kernel.HalfScores == 0 {
+		w.multiply(matmul{
+			m: w.tokens, n: w.rows, k: dim, a: tokens, b: rows.transposed(), dst: w.scoreMatrix(dst), alpha: scale,
+		}, 1)
+		return
+	}
+	w.multiplyScaled(kernel.GemmHalf, w.tokens, w.rows, scaledProduct{
+		a:   newScaledOperand(bitsOf(tokens.v), kernel.F32, w.tokens, dim, uint32(tokens.rowStride), true),
+		b:   newScaledOperand(bitsOf(rows.v), kernel.F32, w.rows, dim, uint32(rows.rowStride), true),
+		dst: w.scoreMatrix(dst),
+	})
+	for token := 0; token < w.tokens && scale != 1; token++ {
+		row := w.scoreRow(dst, token)
+		w.combineWith(kernel.Times, row, row, scale)
+	}
 }
 
 // sumOverRows writes the product of scores and of keys or values to the tile's part of Dst.

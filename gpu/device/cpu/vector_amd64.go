@@ -719,25 +719,55 @@ func rotate8Lines(from *float32, stride int, work *float32, block *uint32, isB i
 //go:noescape
 func rotate16Lines(from *float32, stride int, work *float32, block *uint32, isB int)
 
-// rotated4x16 is a rotatedKernel.
+// quantize8HalfLines quantizes one block of 8 adjacent lines, whose elements are stride apart.
 //
 //go:noescape
-func rotated4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+func quantize8HalfLines(from *float32, stride int, block *uint32)
 
-// rotatedAVXVNNI4x16 is a rotatedKernel.
+// quantize16HalfLines quantizes one block of 16 adjacent lines, whose elements are stride apart.
 //
 //go:noescape
-func rotatedAVXVNNI4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+func quantize16HalfLines(from *float32, stride int, block *uint32)
 
-// rotated8x32 is a rotatedKernel.
+// rotated4x16 is a scaledKernel.
 //
 //go:noescape
-func rotated8x32(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+func rotated4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
 
-// rotatedVNNI8x32 is a rotatedKernel.
+// half4x16 is a scaledKernel.
 //
 //go:noescape
-func rotatedVNNI8x32(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+func half4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// rotatedAVXVNNI4x16 is a scaledKernel.
+//
+//go:noescape
+func rotatedAVXVNNI4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// halfAVXVNNI4x16 is a scaledKernel.
+//
+//go:noescape
+func halfAVXVNNI4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// rotated8x32 is a scaledKernel.
+//
+//go:noescape
+func rotated8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// half8x32 is a scaledKernel.
+//
+//go:noescape
+func half8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// rotatedVNNI8x32 is a scaledKernel.
+//
+//go:noescape
+func rotatedVNNI8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// halfVNNI8x32 is a scaledKernel.
+//
+//go:noescape
+func halfVNNI8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
 
 // expandQ80 converts n weights, a multiple of 32, to float32.
 //

@@ -31788,21 +31788,1955 @@ DATA bias_rotate16LinesB<>+56(SB)/4, $0x4b400000
 DATA bias_rotate16LinesB<>+60(SB)/4, $0x4b400000
 GLOBL bias_rotate16LinesB<>(SB), RODATA|NOPTR, $64
 
-// func rotated4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+// func quantize8HalfLines(from *float32, stride int, block *uint32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·quantize8HalfLines(SB), NOSPLIT, $0-24
+	MOVQ        stride+8(FP), AX
+	SHLQ        $0x02, AX
+	MOVQ        block+16(FP), CX
+	VMOVUPS     exponent_quantize8HalfLines<>+0(SB), Y0
+	VMOVUPS     tiny_quantize8HalfLines<>+0(SB), Y1
+	VMOVUPS     tiny_quantize8HalfLines<>+0(SB), Y2
+	MOVQ        from+0(FP), DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y1, Y1
+	ADDQ        AX, DX
+	VANDPS      (DX), Y0, Y3
+	VPMAXSD     Y3, Y2, Y2
+	ADDQ        AX, DX
+	VPMAXSD     Y1, Y2, Y1
+	VPSUBD      Y1, Y0, Y1
+	VXORPS      Y0, Y0, Y0
+	VXORPS      Y2, Y2, Y2
+	VXORPS      Y3, Y3, Y3
+	VXORPS      Y4, Y4, Y4
+	MOVQ        from+0(FP), DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y0
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y2
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y3
+	ADDQ        AX, DX
+	VMULPS      (DX), Y1, Y5
+	VFMADD231PS Y5, Y5, Y4
+	ADDQ        AX, DX
+	VMOVUPS     length_quantize8HalfLines<>+0(SB), Y5
+	VADDPS      Y2, Y0, Y0
+	VADDPS      Y4, Y3, Y3
+	VADDPS      Y3, Y0, Y0
+	VSQRTPS     Y0, Y0
+	VMAXPS      shortest_quantize8HalfLines<>+0(SB), Y0, Y2
+	VDIVPS      Y2, Y5, Y2
+	VMULPS      Y1, Y2, Y2
+	VDIVPS      Y5, Y0, Y0
+	VDIVPS      Y1, Y0, Y0
+	VMOVUPS     Y0, 2048(CX)
+	VMOVUPS     byLine_quantize8HalfLines<>+0(SB), Y0
+	MOVQ        from+0(FP), DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, (CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 64(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 128(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 192(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 256(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 320(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 384(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 448(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 512(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 576(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 640(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 704(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 768(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 832(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 896(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 960(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1024(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1088(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1152(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1216(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1280(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1344(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1408(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1472(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1536(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1600(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1664(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1728(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1792(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1856(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y3
+	VCVTPS2DQ   Y3, Y3
+	VPACKSSDW   Y3, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y3
+	VPSRLW      $0x0b, Y3, Y3
+	VPSRLW      $0x01, Y1, Y4
+	VANDPS      Y3, Y4, Y4
+	VPADDW      Y4, Y1, Y1
+	VANDNPS     Y1, Y3, Y1
+	VMOVUPS     Y1, 1920(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y1
+	VCVTPS2DQ   Y1, Y1
+	ADDQ        AX, DX
+	VMULPS      (DX), Y2, Y2
+	VCVTPS2DQ   Y2, Y2
+	VPACKSSDW   Y2, Y1, Y1
+	VPSHUFB     Y0, Y1, Y1
+	VPABSW      Y1, Y0
+	VPSRLW      $0x0b, Y0, Y0
+	VPSRLW      $0x01, Y1, Y2
+	VANDPS      Y0, Y2, Y2
+	VPADDW      Y2, Y1, Y1
+	VANDNPS     Y1, Y0, Y1
+	VMOVUPS     Y1, 1984(CX)
+	ADDQ        AX, DX
+	VZEROUPPER
+	RET
+
+DATA exponent_quantize8HalfLines<>+0(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+4(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+8(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+12(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+16(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+20(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+24(SB)/4, $0x7f800000
+DATA exponent_quantize8HalfLines<>+28(SB)/4, $0x7f800000
+GLOBL exponent_quantize8HalfLines<>(SB), RODATA|NOPTR, $32
+
+DATA tiny_quantize8HalfLines<>+0(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+4(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+8(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+12(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+16(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+20(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+24(SB)/4, $0x0d800000
+DATA tiny_quantize8HalfLines<>+28(SB)/4, $0x0d800000
+GLOBL tiny_quantize8HalfLines<>(SB), RODATA|NOPTR, $32
+
+DATA length_quantize8HalfLines<>+0(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+4(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+8(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+12(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+16(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+20(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+24(SB)/4, $0x457f0000
+DATA length_quantize8HalfLines<>+28(SB)/4, $0x457f0000
+GLOBL length_quantize8HalfLines<>(SB), RODATA|NOPTR, $32
+
+DATA shortest_quantize8HalfLines<>+0(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+4(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+8(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+12(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+16(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+20(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+24(SB)/4, $0x3a800000
+DATA shortest_quantize8HalfLines<>+28(SB)/4, $0x3a800000
+GLOBL shortest_quantize8HalfLines<>(SB), RODATA|NOPTR, $32
+
+DATA byLine_quantize8HalfLines<>+0(SB)/4, $0x09080100
+DATA byLine_quantize8HalfLines<>+4(SB)/4, $0x0b0a0302
+DATA byLine_quantize8HalfLines<>+8(SB)/4, $0x0d0c0504
+DATA byLine_quantize8HalfLines<>+12(SB)/4, $0x0f0e0706
+DATA byLine_quantize8HalfLines<>+16(SB)/4, $0x09080100
+DATA byLine_quantize8HalfLines<>+20(SB)/4, $0x0b0a0302
+DATA byLine_quantize8HalfLines<>+24(SB)/4, $0x0d0c0504
+DATA byLine_quantize8HalfLines<>+28(SB)/4, $0x0f0e0706
+GLOBL byLine_quantize8HalfLines<>(SB), RODATA|NOPTR, $32
+
+// func quantize16HalfLines(from *float32, stride int, block *uint32)
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F
+TEXT ·quantize16HalfLines(SB), NOSPLIT, $0-24
+	MOVQ        stride+8(FP), AX
+	SHLQ        $0x02, AX
+	MOVQ        block+16(FP), CX
+	VMOVUPS     exponent_quantize16HalfLines<>+0(SB), Z0
+	VMOVUPS     tiny_quantize16HalfLines<>+0(SB), Z1
+	VMOVUPS     tiny_quantize16HalfLines<>+0(SB), Z2
+	MOVQ        from+0(FP), DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z1, Z1
+	ADDQ        AX, DX
+	VANDPS      (DX), Z0, Z3
+	VPMAXSD     Z3, Z2, Z2
+	ADDQ        AX, DX
+	VPMAXSD     Z1, Z2, Z1
+	VPSUBD      Z1, Z0, Z1
+	VXORPS      Z0, Z0, Z0
+	VXORPS      Z2, Z2, Z2
+	VXORPS      Z3, Z3, Z3
+	VXORPS      Z4, Z4, Z4
+	MOVQ        from+0(FP), DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z0
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z2
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z3
+	ADDQ        AX, DX
+	VMULPS      (DX), Z1, Z5
+	VFMADD231PS Z5, Z5, Z4
+	ADDQ        AX, DX
+	VMOVUPS     length_quantize16HalfLines<>+0(SB), Z5
+	VADDPS      Z2, Z0, Z0
+	VADDPS      Z4, Z3, Z3
+	VADDPS      Z3, Z0, Z0
+	VSQRTPS     Z0, Z0
+	VMAXPS      shortest_quantize16HalfLines<>+0(SB), Z0, Z2
+	VDIVPS      Z2, Z5, Z2
+	VMULPS      Z1, Z2, Z2
+	VDIVPS      Z5, Z0, Z0
+	VDIVPS      Z1, Z0, Z0
+	VMOVUPS     Z0, 2048(CX)
+	VMOVUPS     byLine_quantize16HalfLines<>+0(SB), Z0
+	MOVQ        from+0(FP), DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, (CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 64(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 128(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 192(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 256(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 320(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 384(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 448(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 512(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 576(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 640(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 704(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 768(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 832(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 896(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 960(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1024(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1088(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1152(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1216(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1280(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1344(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1408(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1472(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1536(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1600(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1664(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1728(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1792(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1856(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z3
+	VCVTPS2DQ   Z3, Z3
+	VPACKSSDW   Z3, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z3
+	VPSRLW      $0x0b, Z3, Z3
+	VPSRLW      $0x01, Z1, Z4
+	VANDPS      Z3, Z4, Z4
+	VPADDW      Z4, Z1, Z1
+	VANDNPS     Z1, Z3, Z1
+	VMOVUPS     Z1, 1920(CX)
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z1
+	VCVTPS2DQ   Z1, Z1
+	ADDQ        AX, DX
+	VMULPS      (DX), Z2, Z2
+	VCVTPS2DQ   Z2, Z2
+	VPACKSSDW   Z2, Z1, Z1
+	VPSHUFB     Z0, Z1, Z1
+	VPABSW      Z1, Z0
+	VPSRLW      $0x0b, Z0, Z0
+	VPSRLW      $0x01, Z1, Z2
+	VANDPS      Z0, Z2, Z2
+	VPADDW      Z2, Z1, Z1
+	VANDNPS     Z1, Z0, Z1
+	VMOVUPS     Z1, 1984(CX)
+	ADDQ        AX, DX
+	VZEROUPPER
+	RET
+
+DATA exponent_quantize16HalfLines<>+0(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+4(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+8(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+12(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+16(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+20(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+24(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+28(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+32(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+36(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+40(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+44(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+48(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+52(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+56(SB)/4, $0x7f800000
+DATA exponent_quantize16HalfLines<>+60(SB)/4, $0x7f800000
+GLOBL exponent_quantize16HalfLines<>(SB), RODATA|NOPTR, $64
+
+DATA tiny_quantize16HalfLines<>+0(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+4(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+8(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+12(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+16(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+20(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+24(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+28(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+32(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+36(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+40(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+44(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+48(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+52(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+56(SB)/4, $0x0d800000
+DATA tiny_quantize16HalfLines<>+60(SB)/4, $0x0d800000
+GLOBL tiny_quantize16HalfLines<>(SB), RODATA|NOPTR, $64
+
+DATA length_quantize16HalfLines<>+0(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+4(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+8(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+12(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+16(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+20(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+24(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+28(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+32(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+36(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+40(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+44(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+48(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+52(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+56(SB)/4, $0x457f0000
+DATA length_quantize16HalfLines<>+60(SB)/4, $0x457f0000
+GLOBL length_quantize16HalfLines<>(SB), RODATA|NOPTR, $64
+
+DATA shortest_quantize16HalfLines<>+0(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+4(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+8(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+12(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+16(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+20(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+24(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+28(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+32(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+36(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+40(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+44(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+48(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+52(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+56(SB)/4, $0x3a800000
+DATA shortest_quantize16HalfLines<>+60(SB)/4, $0x3a800000
+GLOBL shortest_quantize16HalfLines<>(SB), RODATA|NOPTR, $64
+
+DATA byLine_quantize16HalfLines<>+0(SB)/4, $0x09080100
+DATA byLine_quantize16HalfLines<>+4(SB)/4, $0x0b0a0302
+DATA byLine_quantize16HalfLines<>+8(SB)/4, $0x0d0c0504
+DATA byLine_quantize16HalfLines<>+12(SB)/4, $0x0f0e0706
+DATA byLine_quantize16HalfLines<>+16(SB)/4, $0x09080100
+DATA byLine_quantize16HalfLines<>+20(SB)/4, $0x0b0a0302
+DATA byLine_quantize16HalfLines<>+24(SB)/4, $0x0d0c0504
+DATA byLine_quantize16HalfLines<>+28(SB)/4, $0x0f0e0706
+DATA byLine_quantize16HalfLines<>+32(SB)/4, $0x09080100
+DATA byLine_quantize16HalfLines<>+36(SB)/4, $0x0b0a0302
+DATA byLine_quantize16HalfLines<>+40(SB)/4, $0x0d0c0504
+DATA byLine_quantize16HalfLines<>+44(SB)/4, $0x0f0e0706
+DATA byLine_quantize16HalfLines<>+48(SB)/4, $0x09080100
+DATA byLine_quantize16HalfLines<>+52(SB)/4, $0x0b0a0302
+DATA byLine_quantize16HalfLines<>+56(SB)/4, $0x0d0c0504
+DATA byLine_quantize16HalfLines<>+60(SB)/4, $0x0f0e0706
+GLOBL byLine_quantize16HalfLines<>(SB), RODATA|NOPTR, $64
+
+// func rotated4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
 // Requires: AVX, AVX2, CMOV, FMA3, MMX+
-TEXT ·rotated4x16(SB), $288-56
+TEXT ·rotated4x16(SB), $288-64
 	MOVQ    blocks+0(FP), AX
 	MOVQ    a+8(FP), CX
-	MOVQ    stride+32(FP), DX
+	MOVQ    stride+40(FP), DX
 	SHLQ    $0x02, DX
-	MOVQ    b+16(FP), SI
-	LEAQ    32(SI), DI
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
 	LEAQ    31(SP), BX
 	ANDQ    $-32, BX
-	MOVQ    addTo+48(FP), R8
+	MOVQ    addTo+56(FP), R8
 	TESTQ   R8, R8
 	JZ      fresh
-	MOVQ    dst+24(FP), R8
+	MOVQ    dst+32(FP), R8
 	VMOVUPS (R8), Y0
 	VMOVUPS Y0, (BX)
 	VMOVUPS 32(R8), Y0
@@ -31827,7 +33761,7 @@ TEXT ·rotated4x16(SB), $288-56
 
 fresh:
 	VXORPS     Y0, Y0, Y0
-	MOVQ       dst+24(FP), R8
+	MOVQ       dst+32(FP), R8
 	VMOVUPS    Y0, (BX)
 	PREFETCHT1 28(R8)
 	VMOVUPS    Y0, 32(BX)
@@ -31862,8 +33796,8 @@ block:
 	MOVQ    $0x00000004, R8
 
 words:
-	PREFETCHT0   1152(SI)
-	PREFETCHT0   1152(CX)
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(CX)
 	VMOVUPS      (SI), Y9
 	VMOVUPS      (DI), Y10
 	VPBROADCASTD (CX), Y11
@@ -31894,8 +33828,8 @@ words:
 	VPMADDUBSW   Y10, Y11, Y9
 	VPMADDWD     Y0, Y9, Y9
 	VPADDD       Y9, Y8, Y8
-	PREFETCHT0   1216(SI)
-	PREFETCHT0   1216(CX)
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(CX)
 	VMOVUPS      64(SI), Y9
 	VMOVUPS      64(DI), Y10
 	VPBROADCASTD 64(CX), Y11
@@ -31926,8 +33860,8 @@ words:
 	VPMADDUBSW   Y10, Y11, Y9
 	VPMADDWD     Y0, Y9, Y9
 	VPADDD       Y9, Y8, Y8
-	PREFETCHT0   1280(SI)
-	PREFETCHT0   1280(CX)
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(CX)
 	VMOVUPS      128(SI), Y9
 	VMOVUPS      128(DI), Y10
 	VPBROADCASTD 128(CX), Y11
@@ -31958,8 +33892,8 @@ words:
 	VPMADDUBSW   Y10, Y11, Y9
 	VPMADDWD     Y0, Y9, Y9
 	VPADDD       Y9, Y8, Y8
-	PREFETCHT0   1344(SI)
-	PREFETCHT0   1344(CX)
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(CX)
 	VMOVUPS      192(SI), Y9
 	VMOVUPS      192(DI), Y10
 	VPBROADCASTD 192(CX), Y11
@@ -32034,14 +33968,14 @@ words:
 	ADDQ         $0x00000080, DI
 	DECQ         AX
 	JNZ          block
-	MOVQ         bias+40(FP), AX
+	MOVQ         bias+48(FP), AX
 	VMOVUPS      nan_rotated4x16<>+0(SB), Y0
 	LEAQ         noBias_rotated4x16<>+0(SB), CX
 	TESTQ        AX, AX
 	CMOVQEQ      CX, AX
 	VMOVUPS      (AX), Y1
 	VMOVUPS      32(AX), Y2
-	MOVQ         dst+24(FP), AX
+	MOVQ         dst+32(FP), AX
 	VADDPS       (BX), Y1, Y3
 	VCMPPS       $0x03, Y3, Y3, Y4
 	VBLENDVPS    Y4, Y0, Y3, Y3
@@ -32119,21 +34053,21 @@ DATA noBias_rotated4x16<>+56(SB)/4, $0x80000000
 DATA noBias_rotated4x16<>+60(SB)/4, $0x80000000
 GLOBL noBias_rotated4x16<>(SB), RODATA|NOPTR, $64
 
-// func rotatedAVXVNNI4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
-// Requires: AVX, AVX2, CMOV, FMA3, MMX+, AVXVNNI
-TEXT ·rotatedAVXVNNI4x16(SB), $288-56
+// func half4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX2, CMOV, FMA3, MMX+
+TEXT ·half4x16(SB), $288-64
 	MOVQ    blocks+0(FP), AX
 	MOVQ    a+8(FP), CX
-	MOVQ    stride+32(FP), DX
+	MOVQ    stride+40(FP), DX
 	SHLQ    $0x02, DX
-	MOVQ    b+16(FP), SI
-	LEAQ    32(SI), DI
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
 	LEAQ    31(SP), BX
 	ANDQ    $-32, BX
-	MOVQ    addTo+48(FP), R8
+	MOVQ    addTo+56(FP), R8
 	TESTQ   R8, R8
 	JZ      fresh
-	MOVQ    dst+24(FP), R8
+	MOVQ    dst+32(FP), R8
 	VMOVUPS (R8), Y0
 	VMOVUPS Y0, (BX)
 	VMOVUPS 32(R8), Y0
@@ -32158,7 +34092,299 @@ TEXT ·rotatedAVXVNNI4x16(SB), $288-56
 
 fresh:
 	VXORPS     Y0, Y0, Y0
-	MOVQ       dst+24(FP), R8
+	MOVQ       dst+32(FP), R8
+	VMOVUPS    Y0, (BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 32(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Y0, 64(BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 96(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Y0, 128(BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 160(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Y0, 192(BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 224(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+
+block:
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	MOVQ   $0x00000008, R8
+
+words:
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(CX)
+	VMOVUPS      (SI), Y8
+	VMOVUPS      (DI), Y9
+	VPBROADCASTD (CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y0, Y0
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y1, Y1
+	VPBROADCASTD 4(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y2, Y2
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y3, Y3
+	VPBROADCASTD 8(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y4, Y4
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y5, Y5
+	VPBROADCASTD 12(CX), Y10
+	VPMADDWD     Y8, Y10, Y8
+	VPADDD       Y8, Y6, Y6
+	VPMADDWD     Y9, Y10, Y8
+	VPADDD       Y8, Y7, Y7
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(CX)
+	VMOVUPS      64(SI), Y8
+	VMOVUPS      64(DI), Y9
+	VPBROADCASTD 64(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y0, Y0
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y1, Y1
+	VPBROADCASTD 68(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y2, Y2
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y3, Y3
+	VPBROADCASTD 72(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y4, Y4
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y5, Y5
+	VPBROADCASTD 76(CX), Y10
+	VPMADDWD     Y8, Y10, Y8
+	VPADDD       Y8, Y6, Y6
+	VPMADDWD     Y9, Y10, Y8
+	VPADDD       Y8, Y7, Y7
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(CX)
+	VMOVUPS      128(SI), Y8
+	VMOVUPS      128(DI), Y9
+	VPBROADCASTD 128(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y0, Y0
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y1, Y1
+	VPBROADCASTD 132(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y2, Y2
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y3, Y3
+	VPBROADCASTD 136(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y4, Y4
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y5, Y5
+	VPBROADCASTD 140(CX), Y10
+	VPMADDWD     Y8, Y10, Y8
+	VPADDD       Y8, Y6, Y6
+	VPMADDWD     Y9, Y10, Y8
+	VPADDD       Y8, Y7, Y7
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(CX)
+	VMOVUPS      192(SI), Y8
+	VMOVUPS      192(DI), Y9
+	VPBROADCASTD 192(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y0, Y0
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y1, Y1
+	VPBROADCASTD 196(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y2, Y2
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y3, Y3
+	VPBROADCASTD 200(CX), Y10
+	VPMADDWD     Y8, Y10, Y11
+	VPADDD       Y11, Y4, Y4
+	VPMADDWD     Y9, Y10, Y10
+	VPADDD       Y10, Y5, Y5
+	VPBROADCASTD 204(CX), Y10
+	VPMADDWD     Y8, Y10, Y8
+	VPADDD       Y8, Y6, Y6
+	VPMADDWD     Y9, Y10, Y8
+	VPADDD       Y8, Y7, Y7
+	ADDQ         $0x00000100, CX
+	ADDQ         $0x00000100, SI
+	ADDQ         $0x00000100, DI
+	DECQ         R8
+	JNZ          words
+	VMOVUPS      (SI), Y8
+	VMOVUPS      (DI), Y9
+	VBROADCASTSS (CX), Y10
+	VMULPS       Y10, Y8, Y11
+	VCVTDQ2PS    Y0, Y0
+	VFMADD213PS  (BX), Y11, Y0
+	VMOVUPS      Y0, (BX)
+	VMULPS       Y10, Y9, Y0
+	VCVTDQ2PS    Y1, Y1
+	VFMADD213PS  32(BX), Y0, Y1
+	VMOVUPS      Y1, 32(BX)
+	VBROADCASTSS 4(CX), Y0
+	VMULPS       Y0, Y8, Y1
+	VCVTDQ2PS    Y2, Y2
+	VFMADD213PS  64(BX), Y1, Y2
+	VMOVUPS      Y2, 64(BX)
+	VMULPS       Y0, Y9, Y0
+	VCVTDQ2PS    Y3, Y3
+	VFMADD213PS  96(BX), Y0, Y3
+	VMOVUPS      Y3, 96(BX)
+	VBROADCASTSS 8(CX), Y0
+	VMULPS       Y0, Y8, Y1
+	VCVTDQ2PS    Y4, Y4
+	VFMADD213PS  128(BX), Y1, Y4
+	VMOVUPS      Y4, 128(BX)
+	VMULPS       Y0, Y9, Y0
+	VCVTDQ2PS    Y5, Y5
+	VFMADD213PS  160(BX), Y0, Y5
+	VMOVUPS      Y5, 160(BX)
+	VBROADCASTSS 12(CX), Y0
+	VMULPS       Y0, Y8, Y1
+	VCVTDQ2PS    Y6, Y6
+	VFMADD213PS  192(BX), Y1, Y6
+	VMOVUPS      Y6, 192(BX)
+	VMULPS       Y0, Y9, Y0
+	VCVTDQ2PS    Y7, Y7
+	VFMADD213PS  224(BX), Y0, Y7
+	VMOVUPS      Y7, 224(BX)
+	ADDQ         $0x00000040, CX
+	ADDQ         $0x00000040, SI
+	ADDQ         $0x00000040, DI
+	DECQ         AX
+	JNZ          block
+	MOVQ         bias+48(FP), AX
+	VMOVUPS      nan_half4x16<>+0(SB), Y0
+	LEAQ         noBias_half4x16<>+0(SB), CX
+	TESTQ        AX, AX
+	CMOVQEQ      CX, AX
+	VMOVUPS      (AX), Y1
+	VMOVUPS      32(AX), Y2
+	MOVQ         dst+32(FP), AX
+	VADDPS       (BX), Y1, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, (AX)
+	VADDPS       32(BX), Y2, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, 32(AX)
+	ADDQ         DX, AX
+	VADDPS       64(BX), Y1, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, (AX)
+	VADDPS       96(BX), Y2, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, 32(AX)
+	ADDQ         DX, AX
+	VADDPS       128(BX), Y1, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, (AX)
+	VADDPS       160(BX), Y2, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, 32(AX)
+	ADDQ         DX, AX
+	VADDPS       192(BX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y3
+	VBLENDVPS    Y3, Y0, Y1, Y1
+	VMOVUPS      Y1, (AX)
+	VADDPS       224(BX), Y2, Y1
+	VCMPPS       $0x03, Y1, Y1, Y2
+	VBLENDVPS    Y2, Y0, Y1, Y1
+	VMOVUPS      Y1, 32(AX)
+	ADDQ         DX, AX
+	VZEROUPPER
+	RET
+
+DATA nan_half4x16<>+0(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+4(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+8(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+12(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+16(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+20(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+24(SB)/4, $0x7fc00000
+DATA nan_half4x16<>+28(SB)/4, $0x7fc00000
+GLOBL nan_half4x16<>(SB), RODATA|NOPTR, $32
+
+DATA noBias_half4x16<>+0(SB)/4, $0x80000000
+DATA noBias_half4x16<>+4(SB)/4, $0x80000000
+DATA noBias_half4x16<>+8(SB)/4, $0x80000000
+DATA noBias_half4x16<>+12(SB)/4, $0x80000000
+DATA noBias_half4x16<>+16(SB)/4, $0x80000000
+DATA noBias_half4x16<>+20(SB)/4, $0x80000000
+DATA noBias_half4x16<>+24(SB)/4, $0x80000000
+DATA noBias_half4x16<>+28(SB)/4, $0x80000000
+DATA noBias_half4x16<>+32(SB)/4, $0x80000000
+DATA noBias_half4x16<>+36(SB)/4, $0x80000000
+DATA noBias_half4x16<>+40(SB)/4, $0x80000000
+DATA noBias_half4x16<>+44(SB)/4, $0x80000000
+DATA noBias_half4x16<>+48(SB)/4, $0x80000000
+DATA noBias_half4x16<>+52(SB)/4, $0x80000000
+DATA noBias_half4x16<>+56(SB)/4, $0x80000000
+DATA noBias_half4x16<>+60(SB)/4, $0x80000000
+GLOBL noBias_half4x16<>(SB), RODATA|NOPTR, $64
+
+// func rotatedAVXVNNI4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX2, CMOV, FMA3, MMX+, AVXVNNI
+TEXT ·rotatedAVXVNNI4x16(SB), $288-64
+	MOVQ    blocks+0(FP), AX
+	MOVQ    a+8(FP), CX
+	MOVQ    stride+40(FP), DX
+	SHLQ    $0x02, DX
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
+	LEAQ    31(SP), BX
+	ANDQ    $-32, BX
+	MOVQ    addTo+56(FP), R8
+	TESTQ   R8, R8
+	JZ      fresh
+	MOVQ    dst+32(FP), R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, (BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 32(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, 64(BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 96(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, 128(BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 160(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, 192(BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 224(BX)
+	ADDQ    DX, R8
+	JMP     block
+
+fresh:
+	VXORPS     Y0, Y0, Y0
+	MOVQ       dst+32(FP), R8
 	VMOVUPS    Y0, (BX)
 	PREFETCHT1 28(R8)
 	VMOVUPS    Y0, 32(BX)
@@ -32193,8 +34419,8 @@ block:
 	MOVQ    $0x00000004, R8
 
 words:
-	PREFETCHT0   1152(SI)
-	PREFETCHT0   1152(CX)
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(CX)
 	VMOVUPS      (SI), Y8
 	VMOVUPS      (DI), Y9
 	VPBROADCASTD (CX), Y10
@@ -32209,8 +34435,8 @@ words:
 	VPBROADCASTD 12(CX), Y10
 	LONG $0x502dc2c4; BYTE $0xf0 // VPDPBUSD Y8, Y10, Y6
 	LONG $0x502dc2c4; BYTE $0xf9 // VPDPBUSD Y9, Y10, Y7
-	PREFETCHT0   1216(SI)
-	PREFETCHT0   1216(CX)
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(CX)
 	VMOVUPS      64(SI), Y8
 	VMOVUPS      64(DI), Y9
 	VPBROADCASTD 64(CX), Y10
@@ -32225,8 +34451,8 @@ words:
 	VPBROADCASTD 76(CX), Y10
 	LONG $0x502dc2c4; BYTE $0xf0 // VPDPBUSD Y8, Y10, Y6
 	LONG $0x502dc2c4; BYTE $0xf9 // VPDPBUSD Y9, Y10, Y7
-	PREFETCHT0   1280(SI)
-	PREFETCHT0   1280(CX)
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(CX)
 	VMOVUPS      128(SI), Y8
 	VMOVUPS      128(DI), Y9
 	VPBROADCASTD 128(CX), Y10
@@ -32241,8 +34467,8 @@ words:
 	VPBROADCASTD 140(CX), Y10
 	LONG $0x502dc2c4; BYTE $0xf0 // VPDPBUSD Y8, Y10, Y6
 	LONG $0x502dc2c4; BYTE $0xf9 // VPDPBUSD Y9, Y10, Y7
-	PREFETCHT0   1344(SI)
-	PREFETCHT0   1344(CX)
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(CX)
 	VMOVUPS      192(SI), Y8
 	VMOVUPS      192(DI), Y9
 	VPBROADCASTD 192(CX), Y10
@@ -32301,14 +34527,14 @@ words:
 	ADDQ         $0x00000080, DI
 	DECQ         AX
 	JNZ          block
-	MOVQ         bias+40(FP), AX
+	MOVQ         bias+48(FP), AX
 	VMOVUPS      nan_rotatedAVXVNNI4x16<>+0(SB), Y0
 	LEAQ         noBias_rotatedAVXVNNI4x16<>+0(SB), CX
 	TESTQ        AX, AX
 	CMOVQEQ      CX, AX
 	VMOVUPS      (AX), Y1
 	VMOVUPS      32(AX), Y2
-	MOVQ         dst+24(FP), AX
+	MOVQ         dst+32(FP), AX
 	VADDPS       (BX), Y1, Y3
 	VCMPPS       $0x03, Y3, Y3, Y4
 	VBLENDVPS    Y4, Y0, Y3, Y3
@@ -32386,22 +34612,281 @@ DATA noBias_rotatedAVXVNNI4x16<>+56(SB)/4, $0x80000000
 DATA noBias_rotatedAVXVNNI4x16<>+60(SB)/4, $0x80000000
 GLOBL noBias_rotatedAVXVNNI4x16<>(SB), RODATA|NOPTR, $64
 
-// func rotated8x32(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
-// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, CMOV, MMX+
-TEXT ·rotated8x32(SB), $1088-56
+// func halfAVXVNNI4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX2, CMOV, FMA3, MMX+, AVXVNNI
+TEXT ·halfAVXVNNI4x16(SB), $288-64
 	MOVQ    blocks+0(FP), AX
 	MOVQ    a+8(FP), CX
-	MOVQ    stride+32(FP), DX
+	MOVQ    stride+40(FP), DX
 	SHLQ    $0x02, DX
-	MOVQ    b+16(FP), SI
-	IMUL3Q  $0x00000480, AX, DI
-	ADDQ    SI, DI
-	LEAQ    63(SP), BX
-	ANDQ    $-64, BX
-	MOVQ    addTo+48(FP), R8
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
+	LEAQ    31(SP), BX
+	ANDQ    $-32, BX
+	MOVQ    addTo+56(FP), R8
 	TESTQ   R8, R8
 	JZ      fresh
-	MOVQ    dst+24(FP), R8
+	MOVQ    dst+32(FP), R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, (BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 32(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, 64(BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 96(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, 128(BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 160(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Y0
+	VMOVUPS Y0, 192(BX)
+	VMOVUPS 32(R8), Y0
+	VMOVUPS Y0, 224(BX)
+	ADDQ    DX, R8
+	JMP     block
+
+fresh:
+	VXORPS     Y0, Y0, Y0
+	MOVQ       dst+32(FP), R8
+	VMOVUPS    Y0, (BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 32(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Y0, 64(BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 96(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Y0, 128(BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 160(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Y0, 192(BX)
+	PREFETCHT1 28(R8)
+	VMOVUPS    Y0, 224(BX)
+	PREFETCHT1 60(R8)
+	ADDQ       DX, R8
+
+block:
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	MOVQ   $0x00000008, R8
+
+words:
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(CX)
+	VMOVUPS      (SI), Y8
+	VMOVUPS      (DI), Y9
+	VPBROADCASTD (CX), Y10
+	LONG $0x522dc2c4; BYTE $0xc0 // VPDPWSSD Y8, Y10, Y0
+	LONG $0x522dc2c4; BYTE $0xc9 // VPDPWSSD Y9, Y10, Y1
+	VPBROADCASTD 4(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xd0 // VPDPWSSD Y8, Y10, Y2
+	LONG $0x522dc2c4; BYTE $0xd9 // VPDPWSSD Y9, Y10, Y3
+	VPBROADCASTD 8(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xe0 // VPDPWSSD Y8, Y10, Y4
+	LONG $0x522dc2c4; BYTE $0xe9 // VPDPWSSD Y9, Y10, Y5
+	VPBROADCASTD 12(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xf0 // VPDPWSSD Y8, Y10, Y6
+	LONG $0x522dc2c4; BYTE $0xf9 // VPDPWSSD Y9, Y10, Y7
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(CX)
+	VMOVUPS      64(SI), Y8
+	VMOVUPS      64(DI), Y9
+	VPBROADCASTD 64(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xc0 // VPDPWSSD Y8, Y10, Y0
+	LONG $0x522dc2c4; BYTE $0xc9 // VPDPWSSD Y9, Y10, Y1
+	VPBROADCASTD 68(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xd0 // VPDPWSSD Y8, Y10, Y2
+	LONG $0x522dc2c4; BYTE $0xd9 // VPDPWSSD Y9, Y10, Y3
+	VPBROADCASTD 72(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xe0 // VPDPWSSD Y8, Y10, Y4
+	LONG $0x522dc2c4; BYTE $0xe9 // VPDPWSSD Y9, Y10, Y5
+	VPBROADCASTD 76(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xf0 // VPDPWSSD Y8, Y10, Y6
+	LONG $0x522dc2c4; BYTE $0xf9 // VPDPWSSD Y9, Y10, Y7
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(CX)
+	VMOVUPS      128(SI), Y8
+	VMOVUPS      128(DI), Y9
+	VPBROADCASTD 128(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xc0 // VPDPWSSD Y8, Y10, Y0
+	LONG $0x522dc2c4; BYTE $0xc9 // VPDPWSSD Y9, Y10, Y1
+	VPBROADCASTD 132(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xd0 // VPDPWSSD Y8, Y10, Y2
+	LONG $0x522dc2c4; BYTE $0xd9 // VPDPWSSD Y9, Y10, Y3
+	VPBROADCASTD 136(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xe0 // VPDPWSSD Y8, Y10, Y4
+	LONG $0x522dc2c4; BYTE $0xe9 // VPDPWSSD Y9, Y10, Y5
+	VPBROADCASTD 140(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xf0 // VPDPWSSD Y8, Y10, Y6
+	LONG $0x522dc2c4; BYTE $0xf9 // VPDPWSSD Y9, Y10, Y7
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(CX)
+	VMOVUPS      192(SI), Y8
+	VMOVUPS      192(DI), Y9
+	VPBROADCASTD 192(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xc0 // VPDPWSSD Y8, Y10, Y0
+	LONG $0x522dc2c4; BYTE $0xc9 // VPDPWSSD Y9, Y10, Y1
+	VPBROADCASTD 196(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xd0 // VPDPWSSD Y8, Y10, Y2
+	LONG $0x522dc2c4; BYTE $0xd9 // VPDPWSSD Y9, Y10, Y3
+	VPBROADCASTD 200(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xe0 // VPDPWSSD Y8, Y10, Y4
+	LONG $0x522dc2c4; BYTE $0xe9 // VPDPWSSD Y9, Y10, Y5
+	VPBROADCASTD 204(CX), Y10
+	LONG $0x522dc2c4; BYTE $0xf0 // VPDPWSSD Y8, Y10, Y6
+	LONG $0x522dc2c4; BYTE $0xf9 // VPDPWSSD Y9, Y10, Y7
+	ADDQ         $0x00000100, CX
+	ADDQ         $0x00000100, SI
+	ADDQ         $0x00000100, DI
+	DECQ         R8
+	JNZ          words
+	VMOVUPS      (SI), Y8
+	VMOVUPS      (DI), Y9
+	VBROADCASTSS (CX), Y10
+	VMULPS       Y10, Y8, Y11
+	VCVTDQ2PS    Y0, Y0
+	VFMADD213PS  (BX), Y11, Y0
+	VMOVUPS      Y0, (BX)
+	VMULPS       Y10, Y9, Y0
+	VCVTDQ2PS    Y1, Y1
+	VFMADD213PS  32(BX), Y0, Y1
+	VMOVUPS      Y1, 32(BX)
+	VBROADCASTSS 4(CX), Y0
+	VMULPS       Y0, Y8, Y1
+	VCVTDQ2PS    Y2, Y2
+	VFMADD213PS  64(BX), Y1, Y2
+	VMOVUPS      Y2, 64(BX)
+	VMULPS       Y0, Y9, Y0
+	VCVTDQ2PS    Y3, Y3
+	VFMADD213PS  96(BX), Y0, Y3
+	VMOVUPS      Y3, 96(BX)
+	VBROADCASTSS 8(CX), Y0
+	VMULPS       Y0, Y8, Y1
+	VCVTDQ2PS    Y4, Y4
+	VFMADD213PS  128(BX), Y1, Y4
+	VMOVUPS      Y4, 128(BX)
+	VMULPS       Y0, Y9, Y0
+	VCVTDQ2PS    Y5, Y5
+	VFMADD213PS  160(BX), Y0, Y5
+	VMOVUPS      Y5, 160(BX)
+	VBROADCASTSS 12(CX), Y0
+	VMULPS       Y0, Y8, Y1
+	VCVTDQ2PS    Y6, Y6
+	VFMADD213PS  192(BX), Y1, Y6
+	VMOVUPS      Y6, 192(BX)
+	VMULPS       Y0, Y9, Y0
+	VCVTDQ2PS    Y7, Y7
+	VFMADD213PS  224(BX), Y0, Y7
+	VMOVUPS      Y7, 224(BX)
+	ADDQ         $0x00000040, CX
+	ADDQ         $0x00000040, SI
+	ADDQ         $0x00000040, DI
+	DECQ         AX
+	JNZ          block
+	MOVQ         bias+48(FP), AX
+	VMOVUPS      nan_halfAVXVNNI4x16<>+0(SB), Y0
+	LEAQ         noBias_halfAVXVNNI4x16<>+0(SB), CX
+	TESTQ        AX, AX
+	CMOVQEQ      CX, AX
+	VMOVUPS      (AX), Y1
+	VMOVUPS      32(AX), Y2
+	MOVQ         dst+32(FP), AX
+	VADDPS       (BX), Y1, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, (AX)
+	VADDPS       32(BX), Y2, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, 32(AX)
+	ADDQ         DX, AX
+	VADDPS       64(BX), Y1, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, (AX)
+	VADDPS       96(BX), Y2, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, 32(AX)
+	ADDQ         DX, AX
+	VADDPS       128(BX), Y1, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, (AX)
+	VADDPS       160(BX), Y2, Y3
+	VCMPPS       $0x03, Y3, Y3, Y4
+	VBLENDVPS    Y4, Y0, Y3, Y3
+	VMOVUPS      Y3, 32(AX)
+	ADDQ         DX, AX
+	VADDPS       192(BX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y3
+	VBLENDVPS    Y3, Y0, Y1, Y1
+	VMOVUPS      Y1, (AX)
+	VADDPS       224(BX), Y2, Y1
+	VCMPPS       $0x03, Y1, Y1, Y2
+	VBLENDVPS    Y2, Y0, Y1, Y1
+	VMOVUPS      Y1, 32(AX)
+	ADDQ         DX, AX
+	VZEROUPPER
+	RET
+
+DATA nan_halfAVXVNNI4x16<>+0(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+4(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+8(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+12(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+16(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+20(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+24(SB)/4, $0x7fc00000
+DATA nan_halfAVXVNNI4x16<>+28(SB)/4, $0x7fc00000
+GLOBL nan_halfAVXVNNI4x16<>(SB), RODATA|NOPTR, $32
+
+DATA noBias_halfAVXVNNI4x16<>+0(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+4(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+8(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+12(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+16(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+20(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+24(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+28(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+32(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+36(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+40(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+44(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+48(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+52(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+56(SB)/4, $0x80000000
+DATA noBias_halfAVXVNNI4x16<>+60(SB)/4, $0x80000000
+GLOBL noBias_halfAVXVNNI4x16<>(SB), RODATA|NOPTR, $64
+
+// func rotated8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, CMOV, MMX+
+TEXT ·rotated8x32(SB), $1088-64
+	MOVQ    blocks+0(FP), AX
+	MOVQ    a+8(FP), CX
+	MOVQ    stride+40(FP), DX
+	SHLQ    $0x02, DX
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
+	LEAQ    63(SP), BX
+	ANDQ    $-64, BX
+	MOVQ    addTo+56(FP), R8
+	TESTQ   R8, R8
+	JZ      fresh
+	MOVQ    dst+32(FP), R8
 	VMOVUPS (R8), Z0
 	VMOVUPS Z0, (BX)
 	VMOVUPS 64(R8), Z0
@@ -32446,7 +34931,7 @@ TEXT ·rotated8x32(SB), $1088-56
 
 fresh:
 	VXORPS     Z0, Z0, Z0
-	MOVQ       dst+24(FP), R8
+	MOVQ       dst+32(FP), R8
 	VMOVUPS    Z0, (BX)
 	PREFETCHT1 60(R8)
 	VMOVUPS    Z0, 64(BX)
@@ -32509,9 +34994,9 @@ block:
 	MOVQ    $0x00000004, R8
 
 words:
-	PREFETCHT0   1152(SI)
-	PREFETCHT0   1152(DI)
-	PREFETCHT0   1152(CX)
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(DI)
+	PREFETCHT0   1024(CX)
 	VMOVUPS      (SI), Z17
 	VMOVUPS      (DI), Z18
 	VPBROADCASTD (CX), Z19
@@ -32570,9 +35055,9 @@ words:
 	VPMADDUBSW   Z18, Z19, Z17
 	VPMADDWD     Z0, Z17, Z17
 	VPADDD       Z17, Z16, Z16
-	PREFETCHT0   1216(SI)
-	PREFETCHT0   1216(DI)
-	PREFETCHT0   1216(CX)
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(DI)
+	PREFETCHT0   1088(CX)
 	VMOVUPS      64(SI), Z17
 	VMOVUPS      64(DI), Z18
 	VPBROADCASTD 64(CX), Z19
@@ -32631,9 +35116,9 @@ words:
 	VPMADDUBSW   Z18, Z19, Z17
 	VPMADDWD     Z0, Z17, Z17
 	VPADDD       Z17, Z16, Z16
-	PREFETCHT0   1280(SI)
-	PREFETCHT0   1280(DI)
-	PREFETCHT0   1280(CX)
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(DI)
+	PREFETCHT0   1152(CX)
 	VMOVUPS      128(SI), Z17
 	VMOVUPS      128(DI), Z18
 	VPBROADCASTD 128(CX), Z19
@@ -32692,9 +35177,9 @@ words:
 	VPMADDUBSW   Z18, Z19, Z17
 	VPMADDWD     Z0, Z17, Z17
 	VPADDD       Z17, Z16, Z16
-	PREFETCHT0   1344(SI)
-	PREFETCHT0   1344(DI)
-	PREFETCHT0   1344(CX)
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(DI)
+	PREFETCHT0   1216(CX)
 	VMOVUPS      192(SI), Z17
 	VMOVUPS      192(DI), Z18
 	VPBROADCASTD 192(CX), Z19
@@ -32829,14 +35314,14 @@ words:
 	ADDQ         $0x00000080, DI
 	DECQ         AX
 	JNZ          block
-	MOVQ         bias+40(FP), AX
+	MOVQ         bias+48(FP), AX
 	VMOVUPS      nan_rotated8x32<>+0(SB), Z0
 	LEAQ         noBias_rotated8x32<>+0(SB), CX
 	TESTQ        AX, AX
 	CMOVQEQ      CX, AX
 	VMOVUPS      (AX), Z1
 	VMOVUPS      64(AX), Z2
-	MOVQ         dst+24(FP), AX
+	MOVQ         dst+32(FP), AX
 	VADDPS       (BX), Z1, Z3
 	VCMPPS       $0x03, Z3, Z3, K1
 	VMOVUPS      Z0, K1, Z3
@@ -32982,22 +35467,21 @@ DATA noBias_rotated8x32<>+120(SB)/4, $0x80000000
 DATA noBias_rotated8x32<>+124(SB)/4, $0x80000000
 GLOBL noBias_rotated8x32<>(SB), RODATA|NOPTR, $128
 
-// func rotatedVNNI8x32(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
-// Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, CMOV, MMX+
-TEXT ·rotatedVNNI8x32(SB), $1088-56
+// func half8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX512BW, AVX512DQ, AVX512F, CMOV, MMX+
+TEXT ·half8x32(SB), $1088-64
 	MOVQ    blocks+0(FP), AX
 	MOVQ    a+8(FP), CX
-	MOVQ    stride+32(FP), DX
+	MOVQ    stride+40(FP), DX
 	SHLQ    $0x02, DX
-	MOVQ    b+16(FP), SI
-	IMUL3Q  $0x00000480, AX, DI
-	ADDQ    SI, DI
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
 	LEAQ    63(SP), BX
 	ANDQ    $-64, BX
-	MOVQ    addTo+48(FP), R8
+	MOVQ    addTo+56(FP), R8
 	TESTQ   R8, R8
 	JZ      fresh
-	MOVQ    dst+24(FP), R8
+	MOVQ    dst+32(FP), R8
 	VMOVUPS (R8), Z0
 	VMOVUPS Z0, (BX)
 	VMOVUPS 64(R8), Z0
@@ -33042,7 +35526,527 @@ TEXT ·rotatedVNNI8x32(SB), $1088-56
 
 fresh:
 	VXORPS     Z0, Z0, Z0
-	MOVQ       dst+24(FP), R8
+	MOVQ       dst+32(FP), R8
+	VMOVUPS    Z0, (BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 64(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 128(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 192(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 256(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 320(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 384(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 448(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 512(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 576(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 640(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 704(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 768(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 832(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 896(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 960(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+
+block:
+	VXORPS Z0, Z0, Z0
+	VXORPS Z1, Z1, Z1
+	VXORPS Z2, Z2, Z2
+	VXORPS Z3, Z3, Z3
+	VXORPS Z4, Z4, Z4
+	VXORPS Z5, Z5, Z5
+	VXORPS Z6, Z6, Z6
+	VXORPS Z7, Z7, Z7
+	VXORPS Z8, Z8, Z8
+	VXORPS Z9, Z9, Z9
+	VXORPS Z10, Z10, Z10
+	VXORPS Z11, Z11, Z11
+	VXORPS Z12, Z12, Z12
+	VXORPS Z13, Z13, Z13
+	VXORPS Z14, Z14, Z14
+	VXORPS Z15, Z15, Z15
+	MOVQ   $0x00000008, R8
+
+words:
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(DI)
+	PREFETCHT0   1024(CX)
+	VMOVUPS      (SI), Z16
+	VMOVUPS      (DI), Z17
+	VPBROADCASTD (CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z0, Z0
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z1, Z1
+	VPBROADCASTD 4(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z2, Z2
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z3, Z3
+	VPBROADCASTD 8(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z4, Z4
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z5, Z5
+	VPBROADCASTD 12(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z6, Z6
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z7, Z7
+	VPBROADCASTD 16(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z8, Z8
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z9, Z9
+	VPBROADCASTD 20(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z10, Z10
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z11, Z11
+	VPBROADCASTD 24(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z12, Z12
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z13, Z13
+	VPBROADCASTD 28(CX), Z18
+	VPMADDWD     Z16, Z18, Z16
+	VPADDD       Z16, Z14, Z14
+	VPMADDWD     Z17, Z18, Z16
+	VPADDD       Z16, Z15, Z15
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(DI)
+	PREFETCHT0   1088(CX)
+	VMOVUPS      64(SI), Z16
+	VMOVUPS      64(DI), Z17
+	VPBROADCASTD 64(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z0, Z0
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z1, Z1
+	VPBROADCASTD 68(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z2, Z2
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z3, Z3
+	VPBROADCASTD 72(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z4, Z4
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z5, Z5
+	VPBROADCASTD 76(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z6, Z6
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z7, Z7
+	VPBROADCASTD 80(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z8, Z8
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z9, Z9
+	VPBROADCASTD 84(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z10, Z10
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z11, Z11
+	VPBROADCASTD 88(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z12, Z12
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z13, Z13
+	VPBROADCASTD 92(CX), Z18
+	VPMADDWD     Z16, Z18, Z16
+	VPADDD       Z16, Z14, Z14
+	VPMADDWD     Z17, Z18, Z16
+	VPADDD       Z16, Z15, Z15
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(DI)
+	PREFETCHT0   1152(CX)
+	VMOVUPS      128(SI), Z16
+	VMOVUPS      128(DI), Z17
+	VPBROADCASTD 128(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z0, Z0
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z1, Z1
+	VPBROADCASTD 132(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z2, Z2
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z3, Z3
+	VPBROADCASTD 136(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z4, Z4
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z5, Z5
+	VPBROADCASTD 140(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z6, Z6
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z7, Z7
+	VPBROADCASTD 144(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z8, Z8
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z9, Z9
+	VPBROADCASTD 148(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z10, Z10
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z11, Z11
+	VPBROADCASTD 152(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z12, Z12
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z13, Z13
+	VPBROADCASTD 156(CX), Z18
+	VPMADDWD     Z16, Z18, Z16
+	VPADDD       Z16, Z14, Z14
+	VPMADDWD     Z17, Z18, Z16
+	VPADDD       Z16, Z15, Z15
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(DI)
+	PREFETCHT0   1216(CX)
+	VMOVUPS      192(SI), Z16
+	VMOVUPS      192(DI), Z17
+	VPBROADCASTD 192(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z0, Z0
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z1, Z1
+	VPBROADCASTD 196(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z2, Z2
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z3, Z3
+	VPBROADCASTD 200(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z4, Z4
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z5, Z5
+	VPBROADCASTD 204(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z6, Z6
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z7, Z7
+	VPBROADCASTD 208(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z8, Z8
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z9, Z9
+	VPBROADCASTD 212(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z10, Z10
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z11, Z11
+	VPBROADCASTD 216(CX), Z18
+	VPMADDWD     Z16, Z18, Z19
+	VPADDD       Z19, Z12, Z12
+	VPMADDWD     Z17, Z18, Z18
+	VPADDD       Z18, Z13, Z13
+	VPBROADCASTD 220(CX), Z18
+	VPMADDWD     Z16, Z18, Z16
+	VPADDD       Z16, Z14, Z14
+	VPMADDWD     Z17, Z18, Z16
+	VPADDD       Z16, Z15, Z15
+	ADDQ         $0x00000100, CX
+	ADDQ         $0x00000100, SI
+	ADDQ         $0x00000100, DI
+	DECQ         R8
+	JNZ          words
+	VMOVUPS      (SI), Z16
+	VMOVUPS      (DI), Z17
+	VBROADCASTSS (CX), Z18
+	VMULPS       Z18, Z16, Z19
+	VCVTDQ2PS    Z0, Z0
+	VFMADD213PS  (BX), Z19, Z0
+	VMOVUPS      Z0, (BX)
+	VMULPS       Z18, Z17, Z0
+	VCVTDQ2PS    Z1, Z1
+	VFMADD213PS  64(BX), Z0, Z1
+	VMOVUPS      Z1, 64(BX)
+	VBROADCASTSS 4(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z2, Z2
+	VFMADD213PS  128(BX), Z1, Z2
+	VMOVUPS      Z2, 128(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z3, Z3
+	VFMADD213PS  192(BX), Z0, Z3
+	VMOVUPS      Z3, 192(BX)
+	VBROADCASTSS 8(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z4, Z4
+	VFMADD213PS  256(BX), Z1, Z4
+	VMOVUPS      Z4, 256(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z5, Z5
+	VFMADD213PS  320(BX), Z0, Z5
+	VMOVUPS      Z5, 320(BX)
+	VBROADCASTSS 12(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z6, Z6
+	VFMADD213PS  384(BX), Z1, Z6
+	VMOVUPS      Z6, 384(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z7, Z7
+	VFMADD213PS  448(BX), Z0, Z7
+	VMOVUPS      Z7, 448(BX)
+	VBROADCASTSS 16(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z8, Z8
+	VFMADD213PS  512(BX), Z1, Z8
+	VMOVUPS      Z8, 512(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z9, Z9
+	VFMADD213PS  576(BX), Z0, Z9
+	VMOVUPS      Z9, 576(BX)
+	VBROADCASTSS 20(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z10, Z10
+	VFMADD213PS  640(BX), Z1, Z10
+	VMOVUPS      Z10, 640(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z11, Z11
+	VFMADD213PS  704(BX), Z0, Z11
+	VMOVUPS      Z11, 704(BX)
+	VBROADCASTSS 24(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z12, Z12
+	VFMADD213PS  768(BX), Z1, Z12
+	VMOVUPS      Z12, 768(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z13, Z13
+	VFMADD213PS  832(BX), Z0, Z13
+	VMOVUPS      Z13, 832(BX)
+	VBROADCASTSS 28(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z14, Z14
+	VFMADD213PS  896(BX), Z1, Z14
+	VMOVUPS      Z14, 896(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z15, Z15
+	VFMADD213PS  960(BX), Z0, Z15
+	VMOVUPS      Z15, 960(BX)
+	ADDQ         $0x00000040, CX
+	ADDQ         $0x00000040, SI
+	ADDQ         $0x00000040, DI
+	DECQ         AX
+	JNZ          block
+	MOVQ         bias+48(FP), AX
+	VMOVUPS      nan_half8x32<>+0(SB), Z0
+	LEAQ         noBias_half8x32<>+0(SB), CX
+	TESTQ        AX, AX
+	CMOVQEQ      CX, AX
+	VMOVUPS      (AX), Z1
+	VMOVUPS      64(AX), Z2
+	MOVQ         dst+32(FP), AX
+	VADDPS       (BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       64(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       128(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       192(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       256(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       320(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       384(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       448(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       512(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       576(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       640(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       704(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       768(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       832(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       896(BX), Z1, Z1
+	VCMPPS       $0x03, Z1, Z1, K1
+	VMOVUPS      Z0, K1, Z1
+	VMOVUPS      Z1, (AX)
+	VADDPS       960(BX), Z2, Z1
+	VCMPPS       $0x03, Z1, Z1, K1
+	VMOVUPS      Z0, K1, Z1
+	VMOVUPS      Z1, 64(AX)
+	ADDQ         DX, AX
+	VZEROUPPER
+	RET
+
+DATA nan_half8x32<>+0(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+4(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+8(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+12(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+16(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+20(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+24(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+28(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+32(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+36(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+40(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+44(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+48(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+52(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+56(SB)/4, $0x7fc00000
+DATA nan_half8x32<>+60(SB)/4, $0x7fc00000
+GLOBL nan_half8x32<>(SB), RODATA|NOPTR, $64
+
+DATA noBias_half8x32<>+0(SB)/4, $0x80000000
+DATA noBias_half8x32<>+4(SB)/4, $0x80000000
+DATA noBias_half8x32<>+8(SB)/4, $0x80000000
+DATA noBias_half8x32<>+12(SB)/4, $0x80000000
+DATA noBias_half8x32<>+16(SB)/4, $0x80000000
+DATA noBias_half8x32<>+20(SB)/4, $0x80000000
+DATA noBias_half8x32<>+24(SB)/4, $0x80000000
+DATA noBias_half8x32<>+28(SB)/4, $0x80000000
+DATA noBias_half8x32<>+32(SB)/4, $0x80000000
+DATA noBias_half8x32<>+36(SB)/4, $0x80000000
+DATA noBias_half8x32<>+40(SB)/4, $0x80000000
+DATA noBias_half8x32<>+44(SB)/4, $0x80000000
+DATA noBias_half8x32<>+48(SB)/4, $0x80000000
+DATA noBias_half8x32<>+52(SB)/4, $0x80000000
+DATA noBias_half8x32<>+56(SB)/4, $0x80000000
+DATA noBias_half8x32<>+60(SB)/4, $0x80000000
+DATA noBias_half8x32<>+64(SB)/4, $0x80000000
+DATA noBias_half8x32<>+68(SB)/4, $0x80000000
+DATA noBias_half8x32<>+72(SB)/4, $0x80000000
+DATA noBias_half8x32<>+76(SB)/4, $0x80000000
+DATA noBias_half8x32<>+80(SB)/4, $0x80000000
+DATA noBias_half8x32<>+84(SB)/4, $0x80000000
+DATA noBias_half8x32<>+88(SB)/4, $0x80000000
+DATA noBias_half8x32<>+92(SB)/4, $0x80000000
+DATA noBias_half8x32<>+96(SB)/4, $0x80000000
+DATA noBias_half8x32<>+100(SB)/4, $0x80000000
+DATA noBias_half8x32<>+104(SB)/4, $0x80000000
+DATA noBias_half8x32<>+108(SB)/4, $0x80000000
+DATA noBias_half8x32<>+112(SB)/4, $0x80000000
+DATA noBias_half8x32<>+116(SB)/4, $0x80000000
+DATA noBias_half8x32<>+120(SB)/4, $0x80000000
+DATA noBias_half8x32<>+124(SB)/4, $0x80000000
+GLOBL noBias_half8x32<>(SB), RODATA|NOPTR, $128
+
+// func rotatedVNNI8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, CMOV, MMX+
+TEXT ·rotatedVNNI8x32(SB), $1088-64
+	MOVQ    blocks+0(FP), AX
+	MOVQ    a+8(FP), CX
+	MOVQ    stride+40(FP), DX
+	SHLQ    $0x02, DX
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
+	LEAQ    63(SP), BX
+	ANDQ    $-64, BX
+	MOVQ    addTo+56(FP), R8
+	TESTQ   R8, R8
+	JZ      fresh
+	MOVQ    dst+32(FP), R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, (BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 64(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 128(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 192(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 256(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 320(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 384(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 448(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 512(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 576(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 640(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 704(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 768(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 832(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 896(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 960(BX)
+	ADDQ    DX, R8
+	JMP     block
+
+fresh:
+	VXORPS     Z0, Z0, Z0
+	MOVQ       dst+32(FP), R8
 	VMOVUPS    Z0, (BX)
 	PREFETCHT1 60(R8)
 	VMOVUPS    Z0, 64(BX)
@@ -33105,9 +36109,9 @@ block:
 	MOVQ    $0x00000004, R8
 
 words:
-	PREFETCHT0   1152(SI)
-	PREFETCHT0   1152(DI)
-	PREFETCHT0   1152(CX)
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(DI)
+	PREFETCHT0   1024(CX)
 	VMOVUPS      (SI), Z16
 	VMOVUPS      (DI), Z17
 	VPBROADCASTD (CX), Z18
@@ -33134,9 +36138,9 @@ words:
 	VPBROADCASTD 28(CX), Z18
 	VPDPBUSD     Z16, Z18, Z14
 	VPDPBUSD     Z17, Z18, Z15
-	PREFETCHT0   1216(SI)
-	PREFETCHT0   1216(DI)
-	PREFETCHT0   1216(CX)
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(DI)
+	PREFETCHT0   1088(CX)
 	VMOVUPS      64(SI), Z16
 	VMOVUPS      64(DI), Z17
 	VPBROADCASTD 64(CX), Z18
@@ -33163,9 +36167,9 @@ words:
 	VPBROADCASTD 92(CX), Z18
 	VPDPBUSD     Z16, Z18, Z14
 	VPDPBUSD     Z17, Z18, Z15
-	PREFETCHT0   1280(SI)
-	PREFETCHT0   1280(DI)
-	PREFETCHT0   1280(CX)
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(DI)
+	PREFETCHT0   1152(CX)
 	VMOVUPS      128(SI), Z16
 	VMOVUPS      128(DI), Z17
 	VPBROADCASTD 128(CX), Z18
@@ -33192,9 +36196,9 @@ words:
 	VPBROADCASTD 156(CX), Z18
 	VPDPBUSD     Z16, Z18, Z14
 	VPDPBUSD     Z17, Z18, Z15
-	PREFETCHT0   1344(SI)
-	PREFETCHT0   1344(DI)
-	PREFETCHT0   1344(CX)
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(DI)
+	PREFETCHT0   1216(CX)
 	VMOVUPS      192(SI), Z16
 	VMOVUPS      192(DI), Z17
 	VPBROADCASTD 192(CX), Z18
@@ -33297,14 +36301,14 @@ words:
 	ADDQ         $0x00000080, DI
 	DECQ         AX
 	JNZ          block
-	MOVQ         bias+40(FP), AX
+	MOVQ         bias+48(FP), AX
 	VMOVUPS      nan_rotatedVNNI8x32<>+0(SB), Z0
 	LEAQ         noBias_rotatedVNNI8x32<>+0(SB), CX
 	TESTQ        AX, AX
 	CMOVQEQ      CX, AX
 	VMOVUPS      (AX), Z1
 	VMOVUPS      64(AX), Z2
-	MOVQ         dst+24(FP), AX
+	MOVQ         dst+32(FP), AX
 	VADDPS       (BX), Z1, Z3
 	VCMPPS       $0x03, Z3, Z3, K1
 	VMOVUPS      Z0, K1, Z3
@@ -33449,6 +36453,462 @@ DATA noBias_rotatedVNNI8x32<>+116(SB)/4, $0x80000000
 DATA noBias_rotatedVNNI8x32<>+120(SB)/4, $0x80000000
 DATA noBias_rotatedVNNI8x32<>+124(SB)/4, $0x80000000
 GLOBL noBias_rotatedVNNI8x32<>(SB), RODATA|NOPTR, $128
+
+// func halfVNNI8x32(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+// Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, CMOV, MMX+
+TEXT ·halfVNNI8x32(SB), $1088-64
+	MOVQ    blocks+0(FP), AX
+	MOVQ    a+8(FP), CX
+	MOVQ    stride+40(FP), DX
+	SHLQ    $0x02, DX
+	MOVQ    left+16(FP), SI
+	MOVQ    right+24(FP), DI
+	LEAQ    63(SP), BX
+	ANDQ    $-64, BX
+	MOVQ    addTo+56(FP), R8
+	TESTQ   R8, R8
+	JZ      fresh
+	MOVQ    dst+32(FP), R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, (BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 64(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 128(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 192(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 256(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 320(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 384(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 448(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 512(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 576(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 640(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 704(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 768(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 832(BX)
+	ADDQ    DX, R8
+	VMOVUPS (R8), Z0
+	VMOVUPS Z0, 896(BX)
+	VMOVUPS 64(R8), Z0
+	VMOVUPS Z0, 960(BX)
+	ADDQ    DX, R8
+	JMP     block
+
+fresh:
+	VXORPS     Z0, Z0, Z0
+	MOVQ       dst+32(FP), R8
+	VMOVUPS    Z0, (BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 64(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 128(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 192(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 256(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 320(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 384(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 448(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 512(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 576(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 640(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 704(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 768(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 832(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+	VMOVUPS    Z0, 896(BX)
+	PREFETCHT1 60(R8)
+	VMOVUPS    Z0, 960(BX)
+	PREFETCHT1 124(R8)
+	ADDQ       DX, R8
+
+block:
+	VXORPS Z0, Z0, Z0
+	VXORPS Z1, Z1, Z1
+	VXORPS Z2, Z2, Z2
+	VXORPS Z3, Z3, Z3
+	VXORPS Z4, Z4, Z4
+	VXORPS Z5, Z5, Z5
+	VXORPS Z6, Z6, Z6
+	VXORPS Z7, Z7, Z7
+	VXORPS Z8, Z8, Z8
+	VXORPS Z9, Z9, Z9
+	VXORPS Z10, Z10, Z10
+	VXORPS Z11, Z11, Z11
+	VXORPS Z12, Z12, Z12
+	VXORPS Z13, Z13, Z13
+	VXORPS Z14, Z14, Z14
+	VXORPS Z15, Z15, Z15
+	MOVQ   $0x00000008, R8
+
+words:
+	PREFETCHT0   1024(SI)
+	PREFETCHT0   1024(DI)
+	PREFETCHT0   1024(CX)
+	VMOVUPS      (SI), Z16
+	VMOVUPS      (DI), Z17
+	VPBROADCASTD (CX), Z18
+	VPDPWSSD     Z16, Z18, Z0
+	VPDPWSSD     Z17, Z18, Z1
+	VPBROADCASTD 4(CX), Z18
+	VPDPWSSD     Z16, Z18, Z2
+	VPDPWSSD     Z17, Z18, Z3
+	VPBROADCASTD 8(CX), Z18
+	VPDPWSSD     Z16, Z18, Z4
+	VPDPWSSD     Z17, Z18, Z5
+	VPBROADCASTD 12(CX), Z18
+	VPDPWSSD     Z16, Z18, Z6
+	VPDPWSSD     Z17, Z18, Z7
+	VPBROADCASTD 16(CX), Z18
+	VPDPWSSD     Z16, Z18, Z8
+	VPDPWSSD     Z17, Z18, Z9
+	VPBROADCASTD 20(CX), Z18
+	VPDPWSSD     Z16, Z18, Z10
+	VPDPWSSD     Z17, Z18, Z11
+	VPBROADCASTD 24(CX), Z18
+	VPDPWSSD     Z16, Z18, Z12
+	VPDPWSSD     Z17, Z18, Z13
+	VPBROADCASTD 28(CX), Z18
+	VPDPWSSD     Z16, Z18, Z14
+	VPDPWSSD     Z17, Z18, Z15
+	PREFETCHT0   1088(SI)
+	PREFETCHT0   1088(DI)
+	PREFETCHT0   1088(CX)
+	VMOVUPS      64(SI), Z16
+	VMOVUPS      64(DI), Z17
+	VPBROADCASTD 64(CX), Z18
+	VPDPWSSD     Z16, Z18, Z0
+	VPDPWSSD     Z17, Z18, Z1
+	VPBROADCASTD 68(CX), Z18
+	VPDPWSSD     Z16, Z18, Z2
+	VPDPWSSD     Z17, Z18, Z3
+	VPBROADCASTD 72(CX), Z18
+	VPDPWSSD     Z16, Z18, Z4
+	VPDPWSSD     Z17, Z18, Z5
+	VPBROADCASTD 76(CX), Z18
+	VPDPWSSD     Z16, Z18, Z6
+	VPDPWSSD     Z17, Z18, Z7
+	VPBROADCASTD 80(CX), Z18
+	VPDPWSSD     Z16, Z18, Z8
+	VPDPWSSD     Z17, Z18, Z9
+	VPBROADCASTD 84(CX), Z18
+	VPDPWSSD     Z16, Z18, Z10
+	VPDPWSSD     Z17, Z18, Z11
+	VPBROADCASTD 88(CX), Z18
+	VPDPWSSD     Z16, Z18, Z12
+	VPDPWSSD     Z17, Z18, Z13
+	VPBROADCASTD 92(CX), Z18
+	VPDPWSSD     Z16, Z18, Z14
+	VPDPWSSD     Z17, Z18, Z15
+	PREFETCHT0   1152(SI)
+	PREFETCHT0   1152(DI)
+	PREFETCHT0   1152(CX)
+	VMOVUPS      128(SI), Z16
+	VMOVUPS      128(DI), Z17
+	VPBROADCASTD 128(CX), Z18
+	VPDPWSSD     Z16, Z18, Z0
+	VPDPWSSD     Z17, Z18, Z1
+	VPBROADCASTD 132(CX), Z18
+	VPDPWSSD     Z16, Z18, Z2
+	VPDPWSSD     Z17, Z18, Z3
+	VPBROADCASTD 136(CX), Z18
+	VPDPWSSD     Z16, Z18, Z4
+	VPDPWSSD     Z17, Z18, Z5
+	VPBROADCASTD 140(CX), Z18
+	VPDPWSSD     Z16, Z18, Z6
+	VPDPWSSD     Z17, Z18, Z7
+	VPBROADCASTD 144(CX), Z18
+	VPDPWSSD     Z16, Z18, Z8
+	VPDPWSSD     Z17, Z18, Z9
+	VPBROADCASTD 148(CX), Z18
+	VPDPWSSD     Z16, Z18, Z10
+	VPDPWSSD     Z17, Z18, Z11
+	VPBROADCASTD 152(CX), Z18
+	VPDPWSSD     Z16, Z18, Z12
+	VPDPWSSD     Z17, Z18, Z13
+	VPBROADCASTD 156(CX), Z18
+	VPDPWSSD     Z16, Z18, Z14
+	VPDPWSSD     Z17, Z18, Z15
+	PREFETCHT0   1216(SI)
+	PREFETCHT0   1216(DI)
+	PREFETCHT0   1216(CX)
+	VMOVUPS      192(SI), Z16
+	VMOVUPS      192(DI), Z17
+	VPBROADCASTD 192(CX), Z18
+	VPDPWSSD     Z16, Z18, Z0
+	VPDPWSSD     Z17, Z18, Z1
+	VPBROADCASTD 196(CX), Z18
+	VPDPWSSD     Z16, Z18, Z2
+	VPDPWSSD     Z17, Z18, Z3
+	VPBROADCASTD 200(CX), Z18
+	VPDPWSSD     Z16, Z18, Z4
+	VPDPWSSD     Z17, Z18, Z5
+	VPBROADCASTD 204(CX), Z18
+	VPDPWSSD     Z16, Z18, Z6
+	VPDPWSSD     Z17, Z18, Z7
+	VPBROADCASTD 208(CX), Z18
+	VPDPWSSD     Z16, Z18, Z8
+	VPDPWSSD     Z17, Z18, Z9
+	VPBROADCASTD 212(CX), Z18
+	VPDPWSSD     Z16, Z18, Z10
+	VPDPWSSD     Z17, Z18, Z11
+	VPBROADCASTD 216(CX), Z18
+	VPDPWSSD     Z16, Z18, Z12
+	VPDPWSSD     Z17, Z18, Z13
+	VPBROADCASTD 220(CX), Z18
+	VPDPWSSD     Z16, Z18, Z14
+	VPDPWSSD     Z17, Z18, Z15
+	ADDQ         $0x00000100, CX
+	ADDQ         $0x00000100, SI
+	ADDQ         $0x00000100, DI
+	DECQ         R8
+	JNZ          words
+	VMOVUPS      (SI), Z16
+	VMOVUPS      (DI), Z17
+	VBROADCASTSS (CX), Z18
+	VMULPS       Z18, Z16, Z19
+	VCVTDQ2PS    Z0, Z0
+	VFMADD213PS  (BX), Z19, Z0
+	VMOVUPS      Z0, (BX)
+	VMULPS       Z18, Z17, Z0
+	VCVTDQ2PS    Z1, Z1
+	VFMADD213PS  64(BX), Z0, Z1
+	VMOVUPS      Z1, 64(BX)
+	VBROADCASTSS 4(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z2, Z2
+	VFMADD213PS  128(BX), Z1, Z2
+	VMOVUPS      Z2, 128(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z3, Z3
+	VFMADD213PS  192(BX), Z0, Z3
+	VMOVUPS      Z3, 192(BX)
+	VBROADCASTSS 8(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z4, Z4
+	VFMADD213PS  256(BX), Z1, Z4
+	VMOVUPS      Z4, 256(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z5, Z5
+	VFMADD213PS  320(BX), Z0, Z5
+	VMOVUPS      Z5, 320(BX)
+	VBROADCASTSS 12(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z6, Z6
+	VFMADD213PS  384(BX), Z1, Z6
+	VMOVUPS      Z6, 384(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z7, Z7
+	VFMADD213PS  448(BX), Z0, Z7
+	VMOVUPS      Z7, 448(BX)
+	VBROADCASTSS 16(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z8, Z8
+	VFMADD213PS  512(BX), Z1, Z8
+	VMOVUPS      Z8, 512(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z9, Z9
+	VFMADD213PS  576(BX), Z0, Z9
+	VMOVUPS      Z9, 576(BX)
+	VBROADCASTSS 20(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z10, Z10
+	VFMADD213PS  640(BX), Z1, Z10
+	VMOVUPS      Z10, 640(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z11, Z11
+	VFMADD213PS  704(BX), Z0, Z11
+	VMOVUPS      Z11, 704(BX)
+	VBROADCASTSS 24(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z12, Z12
+	VFMADD213PS  768(BX), Z1, Z12
+	VMOVUPS      Z12, 768(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z13, Z13
+	VFMADD213PS  832(BX), Z0, Z13
+	VMOVUPS      Z13, 832(BX)
+	VBROADCASTSS 28(CX), Z0
+	VMULPS       Z0, Z16, Z1
+	VCVTDQ2PS    Z14, Z14
+	VFMADD213PS  896(BX), Z1, Z14
+	VMOVUPS      Z14, 896(BX)
+	VMULPS       Z0, Z17, Z0
+	VCVTDQ2PS    Z15, Z15
+	VFMADD213PS  960(BX), Z0, Z15
+	VMOVUPS      Z15, 960(BX)
+	ADDQ         $0x00000040, CX
+	ADDQ         $0x00000040, SI
+	ADDQ         $0x00000040, DI
+	DECQ         AX
+	JNZ          block
+	MOVQ         bias+48(FP), AX
+	VMOVUPS      nan_halfVNNI8x32<>+0(SB), Z0
+	LEAQ         noBias_halfVNNI8x32<>+0(SB), CX
+	TESTQ        AX, AX
+	CMOVQEQ      CX, AX
+	VMOVUPS      (AX), Z1
+	VMOVUPS      64(AX), Z2
+	MOVQ         dst+32(FP), AX
+	VADDPS       (BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       64(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       128(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       192(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       256(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       320(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       384(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       448(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       512(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       576(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       640(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       704(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       768(BX), Z1, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, (AX)
+	VADDPS       832(BX), Z2, Z3
+	VCMPPS       $0x03, Z3, Z3, K1
+	VMOVUPS      Z0, K1, Z3
+	VMOVUPS      Z3, 64(AX)
+	ADDQ         DX, AX
+	VADDPS       896(BX), Z1, Z1
+	VCMPPS       $0x03, Z1, Z1, K1
+	VMOVUPS      Z0, K1, Z1
+	VMOVUPS      Z1, (AX)
+	VADDPS       960(BX), Z2, Z1
+	VCMPPS       $0x03, Z1, Z1, K1
+	VMOVUPS      Z0, K1, Z1
+	VMOVUPS      Z1, 64(AX)
+	ADDQ         DX, AX
+	VZEROUPPER
+	RET
+
+DATA nan_halfVNNI8x32<>+0(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+4(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+8(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+12(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+16(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+20(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+24(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+28(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+32(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+36(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+40(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+44(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+48(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+52(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+56(SB)/4, $0x7fc00000
+DATA nan_halfVNNI8x32<>+60(SB)/4, $0x7fc00000
+GLOBL nan_halfVNNI8x32<>(SB), RODATA|NOPTR, $64
+
+DATA noBias_halfVNNI8x32<>+0(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+4(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+8(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+12(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+16(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+20(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+24(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+28(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+32(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+36(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+40(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+44(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+48(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+52(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+56(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+60(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+64(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+68(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+72(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+76(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+80(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+84(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+88(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+92(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+96(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+100(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+104(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+108(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+112(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+116(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+120(SB)/4, $0x80000000
+DATA noBias_halfVNNI8x32<>+124(SB)/4, $0x80000000
+GLOBL noBias_halfVNNI8x32<>(SB), RODATA|NOPTR, $128
 
 // func expandQ80(n int, dst *float32, b *byte)
 // Requires: AVX, AVX2, F16C

@@ -29,16 +29,6 @@ func dotRows(n int, dim int, q *float32, rows *float32, width int, scale *float3
 //go:noescape
 func addChains(n int, k int, x *float32, b *float32, stride int, sums *float32)
 
-// rotate4Lines quantizes one block of 4 adjacent lines, whose elements are stride apart. It needs 256 floats of work.
-//
-//go:noescape
-func rotate4Lines(from *float32, stride int, work *float32, block *uint32, isB int)
-
-// rotated4x16 is a rotatedKernel.
-//
-//go:noescape
-func rotated4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
-
 // add4 sets dst to a + b.
 //
 //go:noescape
@@ -83,6 +73,26 @@ func max4(n int, a *float32, largest *float32)
 //
 //go:noescape
 func sum16(n int, a *float32, lanes *float32)
+
+// rotate4Lines quantizes one block of 4 adjacent lines, whose elements are stride apart. It needs 256 floats of work.
+//
+//go:noescape
+func rotate4Lines(from *float32, stride int, work *float32, block *uint32, isB int)
+
+// quantize4HalfLines quantizes one block of 4 adjacent lines, whose elements are stride apart.
+//
+//go:noescape
+func quantize4HalfLines(from *float32, stride int, block *uint32)
+
+// rotated4x16 is a scaledKernel.
+//
+//go:noescape
+func rotated4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// half4x16 is a scaledKernel.
+//
+//go:noescape
+func half4x16(blocks int, a *uint32, left *uint32, right *uint32, dst *float32, stride int, bias *float32, addTo int)
 
 // dotColumns sets four sums to the products of a row of A with the first of n columns of b, or as many as there are.
 //

@@ -773,378 +773,6 @@ TEXT ·addChains(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x17ffffee // b 0x2a0
 	RET
 
-TEXT ·rotate4Lines(SB), NOSPLIT|NOFRAME, $0-40
-	MOVD from+0(FP), R20
-	MOVD stride+8(FP), R21
-	MOVD work+16(FP), R22
-	MOVD block+24(FP), R23
-	MOVD isB+32(FP), R24
-	WORD $0xd37ef6a9 // lsl x9, x21, #2
-	WORD $0x8b1506ad // add x13, x21, x21, lsl #1
-	WORD $0xd37beaa8 // lsl x8, x21, #5
-	WORD $0xd37df2ae // lsl x14, x21, #3
-	WORD $0x92807fef // mov x15, #-1024
-	WORD $0x52800a10 // mov w16, #80
-	WORD $0x8b15012c // add x12, x9, x21
-	WORD $0xd37df1ab // lsl x11, x13, #3
-	WORD $0xd37ef5ad // lsl x13, x13, #2
-	WORD $0xd37ef58c // lsl x12, x12, #2
-	WORD $0xcb09010a // sub x10, x8, x9
-	WORD $0xaa1603f1 // mov x17, x22
-	WORD $0xaa1f03f3 // mov x19, xzr
-	WORD $0x3cee6a80 // ldr q0, [x20, x14]
-	WORD $0x3ced6a81 // ldr q1, [x20, x13]
-	WORD $0xd27c0279 // eor x25, x19, #0x10
-	WORD $0x3cf57a82 // ldr q2, [x20, x21, lsl #4]
-	WORD $0x3cec6a83 // ldr q3, [x20, x12]
-	WORD $0x8b0f02da // add x26, x22, x15
-	WORD $0x3ceb6a84 // ldr q4, [x20, x11]
-	WORD $0x3cea6a85 // ldr q5, [x20, x10]
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3ce96a86 // ldr q6, [x20, x9]
-	WORD $0x3dc00287 // ldr q7, [x20]
-	WORD $0x8b080294 // add x20, x20, x8
-	WORD $0xb10201ef // adds x15, x15, #128
-	WORD $0x4e26d4e8 // fadd v8.4s, v7.4s, v6.4s
-	WORD $0x4ea6d4e6 // fsub v6.4s, v7.4s, v6.4s
-	WORD $0x4e21d407 // fadd v7.4s, v0.4s, v1.4s
-	WORD $0x4ea1d400 // fsub v0.4s, v0.4s, v1.4s
-	WORD $0x4e23d441 // fadd v1.4s, v2.4s, v3.4s
-	WORD $0x4ea3d442 // fsub v2.4s, v2.4s, v3.4s
-	WORD $0x4e25d483 // fadd v3.4s, v4.4s, v5.4s
-	WORD $0x4ea5d484 // fsub v4.4s, v4.4s, v5.4s
-	WORD $0x4e27d505 // fadd v5.4s, v8.4s, v7.4s
-	WORD $0x4ea7d507 // fsub v7.4s, v8.4s, v7.4s
-	WORD $0x4e20d4c8 // fadd v8.4s, v6.4s, v0.4s
-	WORD $0x4ea0d4c0 // fsub v0.4s, v6.4s, v0.4s
-	WORD $0x4e23d426 // fadd v6.4s, v1.4s, v3.4s
-	WORD $0x4ea3d421 // fsub v1.4s, v1.4s, v3.4s
-	WORD $0x4e24d443 // fadd v3.4s, v2.4s, v4.4s
-	WORD $0x4ea4d442 // fsub v2.4s, v2.4s, v4.4s
-	WORD $0x4e26d4a4 // fadd v4.4s, v5.4s, v6.4s
-	WORD $0x4ea6d4a5 // fsub v5.4s, v5.4s, v6.4s
-	WORD $0x4e23d506 // fadd v6.4s, v8.4s, v3.4s
-	WORD $0x4ea3d503 // fsub v3.4s, v8.4s, v3.4s
-	WORD $0x4e21d4e8 // fadd v8.4s, v7.4s, v1.4s
-	WORD $0x4ea1d4e1 // fsub v1.4s, v7.4s, v1.4s
-	WORD $0x4e22d407 // fadd v7.4s, v0.4s, v2.4s
-	WORD $0x4ea2d400 // fsub v0.4s, v0.4s, v2.4s
-	WORD $0x3c890624 // str q4, [x17], #144
-	WORD $0x3d810326 // str q6, [x25, #1024]
-	WORD $0xd27b0279 // eor x25, x19, #0x20
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3d810328 // str q8, [x25, #1024]
-	WORD $0xd27c0679 // eor x25, x19, #0x30
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3d810327 // str q7, [x25, #1024]
-	WORD $0xd27a0279 // eor x25, x19, #0x40
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3d810325 // str q5, [x25, #1024]
-	WORD $0xca100279 // eor x25, x19, x16
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3d810323 // str q3, [x25, #1024]
-	WORD $0xd27b0679 // eor x25, x19, #0x60
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3d810321 // str q1, [x25, #1024]
-	WORD $0xd27c0a79 // eor x25, x19, #0x70
-	WORD $0x91004273 // add x19, x19, #16
-	WORD $0x8b190359 // add x25, x26, x25
-	WORD $0x3d810320 // str q0, [x25, #1024]
-	WORD $0x54fff8c1 // b.ne 0x34
-	WORD $0x52800108 // mov w8, #8
-	WORD $0xaa1603e9 // mov x9, x22
-	WORD $0x3dc04120 // ldr q0, [x9, #256]
-	WORD $0x3dc06121 // ldr q1, [x9, #384]
-	WORD $0xf1000508 // subs x8, x8, #1
-	WORD $0x3dc08122 // ldr q2, [x9, #512]
-	WORD $0x3dc0a123 // ldr q3, [x9, #640]
-	WORD $0x3dc0c124 // ldr q4, [x9, #768]
-	WORD $0x3dc0e125 // ldr q5, [x9, #896]
-	WORD $0x3dc02126 // ldr q6, [x9, #128]
-	WORD $0x3dc00127 // ldr q7, [x9]
-	WORD $0x4e26d4e8 // fadd v8.4s, v7.4s, v6.4s
-	WORD $0x4ea6d4e6 // fsub v6.4s, v7.4s, v6.4s
-	WORD $0x4e21d407 // fadd v7.4s, v0.4s, v1.4s
-	WORD $0x4ea1d400 // fsub v0.4s, v0.4s, v1.4s
-	WORD $0x4e23d441 // fadd v1.4s, v2.4s, v3.4s
-	WORD $0x4ea3d442 // fsub v2.4s, v2.4s, v3.4s
-	WORD $0x4e25d483 // fadd v3.4s, v4.4s, v5.4s
-	WORD $0x4ea5d484 // fsub v4.4s, v4.4s, v5.4s
-	WORD $0x4e27d505 // fadd v5.4s, v8.4s, v7.4s
-	WORD $0x4ea7d507 // fsub v7.4s, v8.4s, v7.4s
-	WORD $0x4e20d4c8 // fadd v8.4s, v6.4s, v0.4s
-	WORD $0x4ea0d4c0 // fsub v0.4s, v6.4s, v0.4s
-	WORD $0x4e23d426 // fadd v6.4s, v1.4s, v3.4s
-	WORD $0x4ea3d421 // fsub v1.4s, v1.4s, v3.4s
-	WORD $0x4e24d443 // fadd v3.4s, v2.4s, v4.4s
-	WORD $0x4ea4d442 // fsub v2.4s, v2.4s, v4.4s
-	WORD $0x4e26d4a4 // fadd v4.4s, v5.4s, v6.4s
-	WORD $0x4ea6d4a5 // fsub v5.4s, v5.4s, v6.4s
-	WORD $0x4e23d506 // fadd v6.4s, v8.4s, v3.4s
-	WORD $0x4ea3d503 // fsub v3.4s, v8.4s, v3.4s
-	WORD $0x4e21d4e8 // fadd v8.4s, v7.4s, v1.4s
-	WORD $0x4ea1d4e1 // fsub v1.4s, v7.4s, v1.4s
-	WORD $0x4e22d407 // fadd v7.4s, v0.4s, v2.4s
-	WORD $0x4ea2d400 // fsub v0.4s, v0.4s, v2.4s
-	WORD $0x3d800124 // str q4, [x9]
-	WORD $0x3d802126 // str q6, [x9, #128]
-	WORD $0x3d804128 // str q8, [x9, #256]
-	WORD $0x3d806127 // str q7, [x9, #384]
-	WORD $0x3d808125 // str q5, [x9, #512]
-	WORD $0x3d80a123 // str q3, [x9, #640]
-	WORD $0x3d80c121 // str q1, [x9, #768]
-	WORD $0x3d80e120 // str q0, [x9, #896]
-	WORD $0x91004129 // add x9, x9, #16
-	WORD $0x54fffac1 // b.ne 0x128
-	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
-	WORD $0x910042c8 // add x8, x22, #16
-	WORD $0x92800029 // mov x9, #-2
-	WORD $0x14000007 // b 0x1fc
-	WORD $0x4e22f421 // fmax v1.4s, v1.4s, v2.4s
-	WORD $0x4e21f400 // fmax v0.4s, v0.4s, v1.4s
-	WORD $0x91000929 // add x9, x9, #2
-	WORD $0x91008108 // add x8, x8, #32
-	WORD $0xf100f93f // cmp x9, #62
-	WORD $0x540000e2 // b.hs 0x214
-	WORD $0xad7f8901 // ldp q1, q2, [x8, #-16]
-	WORD $0x4ea0f821 // fabs v1.4s, v1.4s
-	WORD $0x4ea0f842 // fabs v2.4s, v2.4s
-	WORD $0xb4fffef8 // cbz x24, 0x1e4
-	WORD $0x4e22d421 // fadd v1.4s, v1.4s, v2.4s
-	WORD $0x17fffff6 // b 0x1e8
-	WORD $0x52a85fc8 // mov w8, #1123942400
-	WORD $0xf100031f // cmp x24, #0
-	WORD $0x4e040d01 // dup v1.4s, w8
-	WORD $0x52a1b008 // mov w8, #226492416
-	WORD $0x4e040d02 // dup v2.4s, w8
-	WORD $0x52804088 // mov w8, #516
-	WORD $0x72a75028 // movk w8, #14977, lsl #16
-	WORD $0x4e22f402 // fmax v2.4s, v0.4s, v2.4s
-	WORD $0x6e22fc21 // fdiv v1.4s, v1.4s, v2.4s
-	WORD $0x4e040d02 // dup v2.4s, w8
-	WORD $0x12800068 // mov w8, #-4
-	WORD $0x4e040d03 // dup v3.4s, w8
-	WORD $0x52ae3008 // mov w8, #1904214016
-	WORD $0x6e22dc02 // fmul v2.4s, v0.4s, v2.4s
-	WORD $0x4e221c62 // and v2.16b, v3.16b, v2.16b
-	WORD $0x4e040d03 // dup v3.4s, w8
-	WORD $0x52aff808 // mov w8, #2143289344
-	WORD $0x6ea0e460 // fcmgt v0.4s, v3.4s, v0.4s
-	WORD $0x4e040d03 // dup v3.4s, w8
-	WORD $0x3201c3e8 // mov w8, #-2139062144
-	WORD $0x1a9f0108 // csel w8, w8, wzr, eq
-	WORD $0x6e631c40 // bsl v0.16b, v2.16b, v3.16b
-	WORD $0x3d8102e0 // str q0, [x23, #1024]
-	WORD $0x4e040d00 // dup v0.4s, w8
-	WORD $0xaa1f03e8 // mov x8, xzr
-	WORD $0x8b0802c9 // add x9, x22, x8
-	WORD $0xad400d22 // ldp q2, q3, [x9]
-	WORD $0xad411524 // ldp q4, q5, [x9, #32]
-	WORD $0x6e22dc22 // fmul v2.4s, v1.4s, v2.4s
-	WORD $0x6e23dc23 // fmul v3.4s, v1.4s, v3.4s
-	WORD $0x6e24dc24 // fmul v4.4s, v1.4s, v4.4s
-	WORD $0x6e25dc25 // fmul v5.4s, v1.4s, v5.4s
-	WORD $0x4e21a842 // fcvtns v2.4s, v2.4s
-	WORD $0x4e21a863 // fcvtns v3.4s, v3.4s
-	WORD $0x4e21a884 // fcvtns v4.4s, v4.4s
-	WORD $0x4e21a8a5 // fcvtns v5.4s, v5.4s
-	WORD $0x6f285462 // sli v2.4s, v3.4s, #8
-	WORD $0x6f2854a4 // sli v4.4s, v5.4s, #8
-	WORD $0x6f305482 // sli v2.4s, v4.4s, #16
-	WORD $0x6e201c42 // eor v2.16b, v2.16b, v0.16b
-	WORD $0x3ca86ae2 // str q2, [x23, x8]
-	WORD $0x91010108 // add x8, x8, #64
-	WORD $0xf110011f // cmp x8, #1024
-	WORD $0x54fffdc1 // b.ne 0x278
-	WORD $0xd65f03c0 // ret
-	RET
-
-TEXT ·rotated4x16(SB), NOSPLIT|NOFRAME, $0-56
-	MOVD blocks+0(FP), R20
-	MOVD a+8(FP), R21
-	MOVD b+16(FP), R22
-	MOVD dst+24(FP), R23
-	MOVD stride+32(FP), R24
-	MOVD bias+40(FP), R25
-	MOVD addTo+48(FP), R26
-	WORD $0x52aff80b // mov w11, #2143289344
-	WORD $0x8b140e88 // add x8, x20, x20, lsl #3
-	WORD $0x8b18070c // add x12, x24, x24, lsl #1
-	WORD $0x1e270160 // fmov s0, w11
-	WORD $0x4f04e401 // movi v1.16b, #128
-	WORD $0xd37be908 // lsl x8, x8, #5
-	WORD $0xd37df30b // lsl x11, x24, #3
-	WORD $0xd37ef58c // lsl x12, x12, #2
-	WORD $0x911002a9 // add x9, x21, #1024
-	WORD $0x911002ca // add x10, x22, #1024
-	WORD $0x910042cd // add x13, x22, #16
-	WORD $0x4e040400 // dup v0.4s, v0.s[0]
-	WORD $0x5280002f // mov w15, #1
-	WORD $0xaa1f03f1 // mov x17, xzr
-	WORD $0x1400002f // b 0xf4
-	WORD $0x8b110b31 // add x17, x25, x17, lsl #2
-	WORD $0x3dc0022a // ldr q10, [x17]
-	WORD $0x4e2ad529 // fadd v9.4s, v9.4s, v10.4s
-	WORD $0x4e29e52a // fcmeq v10.4s, v9.4s, v9.4s
-	WORD $0x6eea1c09 // bif v9.16b, v0.16b, v10.16b
-	WORD $0x3d8001e9 // str q9, [x15]
-	WORD $0x3dc00629 // ldr q9, [x17, #16]
-	WORD $0x4e29d508 // fadd v8.4s, v8.4s, v9.4s
-	WORD $0x4e28e509 // fcmeq v9.4s, v8.4s, v8.4s
-	WORD $0x6ee91c08 // bif v8.16b, v0.16b, v9.16b
-	WORD $0x3d8005e8 // str q8, [x15, #16]
-	WORD $0x3dc00228 // ldr q8, [x17]
-	WORD $0x4e28d4e7 // fadd v7.4s, v7.4s, v8.4s
-	WORD $0x4e27e4e8 // fcmeq v8.4s, v7.4s, v7.4s
-	WORD $0x6ee81c07 // bif v7.16b, v0.16b, v8.16b
-	WORD $0x3d800207 // str q7, [x16]
-	WORD $0x3dc00627 // ldr q7, [x17, #16]
-	WORD $0x4e27d4c6 // fadd v6.4s, v6.4s, v7.4s
-	WORD $0x4e26e4c7 // fcmeq v7.4s, v6.4s, v6.4s
-	WORD $0x6ee71c06 // bif v6.16b, v0.16b, v7.16b
-	WORD $0x3d800606 // str q6, [x16, #16]
-	WORD $0x8b0b01f0 // add x16, x15, x11
-	WORD $0x3dc00226 // ldr q6, [x17]
-	WORD $0x4e26d4a5 // fadd v5.4s, v5.4s, v6.4s
-	WORD $0x4e25e4a6 // fcmeq v6.4s, v5.4s, v5.4s
-	WORD $0x6ee61c05 // bif v5.16b, v0.16b, v6.16b
-	WORD $0x3d800205 // str q5, [x16]
-	WORD $0x3dc00625 // ldr q5, [x17, #16]
-	WORD $0x4e25d484 // fadd v4.4s, v4.4s, v5.4s
-	WORD $0x4e24e485 // fcmeq v5.4s, v4.4s, v4.4s
-	WORD $0x6ee51c04 // bif v4.16b, v0.16b, v5.16b
-	WORD $0x3d800604 // str q4, [x16, #16]
-	WORD $0x3dc00224 // ldr q4, [x17]
-	WORD $0x4e24d463 // fadd v3.4s, v3.4s, v4.4s
-	WORD $0x4e23e464 // fcmeq v4.4s, v3.4s, v3.4s
-	WORD $0x6ee41c03 // bif v3.16b, v0.16b, v4.16b
-	WORD $0x3cac69e3 // str q3, [x15, x12]
-	WORD $0x3dc00623 // ldr q3, [x17, #16]
-	WORD $0x4e23d442 // fadd v2.4s, v2.4s, v3.4s
-	WORD $0x4e22e443 // fcmeq v3.4s, v2.4s, v2.4s
-	WORD $0x8b0c01ef // add x15, x15, x12
-	WORD $0x52800111 // mov w17, #8
-	WORD $0x6ee31c02 // bif v2.16b, v0.16b, v3.16b
-	WORD $0x3d8005e2 // str q2, [x15, #16]
-	WORD $0x2a1f03ef // mov w15, wzr
-	WORD $0x36000e6e // tbz w14, #0, 0x2bc
-	WORD $0x2a0f03ee // mov w14, w15
-	WORD $0x8b110aef // add x15, x23, x17, lsl #2
-	WORD $0x8b1809f0 // add x16, x15, x24, lsl #2
-	WORD $0xb400019a // cbz x26, 0x130
-	WORD $0x8b0b01f3 // add x19, x15, x11
-	WORD $0xad4021e9 // ldp q9, q8, [x15]
-	WORD $0xad401a07 // ldp q7, q6, [x16]
-	WORD $0x3dc00664 // ldr q4, [x19, #16]
-	WORD $0x8b0c01f3 // add x19, x15, x12
-	WORD $0x3ceb69e5 // ldr q5, [x15, x11]
-	WORD $0x3cec69e3 // ldr q3, [x15, x12]
-	WORD $0x3dc00662 // ldr q2, [x19, #16]
-	WORD $0xf100029f // cmp x20, #0
-	WORD $0x5400018c // b.gt 0x158
-	WORD $0x1400004c // b 0x25c
-	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
-	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
-	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
-	WORD $0x6f00e409 // movi v9.2d, #0000000000000000
-	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
-	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
-	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
-	WORD $0x6f00e402 // movi v2.2d, #0000000000000000
-	WORD $0xf100029f // cmp x20, #0
-	WORD $0x5400084d // b.le 0x25c
-	WORD $0x8b110953 // add x19, x10, x17, lsl #2
-	WORD $0x8b1109b6 // add x22, x13, x17, lsl #2
-	WORD $0xaa1503fb // mov x27, x21
-	WORD $0xaa1f03e0 // mov x0, xzr
-	WORD $0x6f00e40a // movi v10.2d, #0000000000000000
-	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
-	WORD $0x91040001 // add x1, x0, #256
-	WORD $0x6f00e40b // movi v11.2d, #0000000000000000
-	WORD $0x6f00e40f // movi v15.2d, #0000000000000000
-	WORD $0xaa1603e2 // mov x2, x22
-	WORD $0x6f00e40c // movi v12.2d, #0000000000000000
-	WORD $0x6f00e410 // movi v16.2d, #0000000000000000
-	WORD $0xaa1b03e3 // mov x3, x27
-	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
-	WORD $0x6f00e411 // movi v17.2d, #0000000000000000
-	WORD $0xaa0003e4 // mov x4, x0
-	WORD $0x3cc40472 // ldr q18, [x3], #64
-	WORD $0x91004084 // add x4, x4, #16
-	WORD $0xad7fcc54 // ldp q20, q19, [x2, #-16]
-	WORD $0x91010042 // add x2, x2, #64
-	WORD $0x6e211e52 // eor v18.16b, v18.16b, v1.16b
-	WORD $0xeb01009f // cmp x4, x1
-	WORD $0x4f92e291 // sdot v17.4s, v20.16b, v18.4b[0]
-	WORD $0x4fb2e290 // sdot v16.4s, v20.16b, v18.4b[1]
-	WORD $0x4f92ea8f // sdot v15.4s, v20.16b, v18.4b[2]
-	WORD $0x4fb2ea8d // sdot v13.4s, v20.16b, v18.4b[3]
-	WORD $0x4f92e26e // sdot v14.4s, v19.16b, v18.4b[0]
-	WORD $0x4fb2e26c // sdot v12.4s, v19.16b, v18.4b[1]
-	WORD $0x4f92ea6b // sdot v11.4s, v19.16b, v18.4b[2]
-	WORD $0x4fb2ea6a // sdot v10.4s, v19.16b, v18.4b[3]
-	WORD $0x54fffe43 // b.lo 0x198
-	WORD $0xd37ef401 // lsl x1, x0, #2
-	WORD $0x4e21d9ad // scvtf v13.4s, v13.4s
-	WORD $0x4e21da31 // scvtf v17.4s, v17.4s
-	WORD $0x4e21da10 // scvtf v16.4s, v16.4s
-	WORD $0x4e21d9ef // scvtf v15.4s, v15.4s
-	WORD $0x91048000 // add x0, x0, #288
-	WORD $0x3ce16932 // ldr q18, [x9, x1]
-	WORD $0x4e21d9ce // scvtf v14.4s, v14.4s
-	WORD $0x4e21d98c // scvtf v12.4s, v12.4s
-	WORD $0x4e21d96b // scvtf v11.4s, v11.4s
-	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
-	WORD $0x8b010261 // add x1, x19, x1
-	WORD $0x4fb299ad // fmul v13.4s, v13.4s, v18.s[3]
-	WORD $0x3dc00033 // ldr q19, [x1]
-	WORD $0x4f929231 // fmul v17.4s, v17.4s, v18.s[0]
-	WORD $0x4fb29210 // fmul v16.4s, v16.4s, v18.s[1]
-	WORD $0x4f9299ef // fmul v15.4s, v15.4s, v18.s[2]
-	WORD $0x9112037b // add x27, x27, #1152
-	WORD $0x4f9291ce // fmul v14.4s, v14.4s, v18.s[0]
-	WORD $0x4fb2918c // fmul v12.4s, v12.4s, v18.s[1]
-	WORD $0x911202d6 // add x22, x22, #1152
-	WORD $0x4f92996b // fmul v11.4s, v11.4s, v18.s[2]
-	WORD $0x4fb2994a // fmul v10.4s, v10.4s, v18.s[3]
-	WORD $0xeb08001f // cmp x0, x8
-	WORD $0x4e2dce63 // fmla v3.4s, v19.4s, v13.4s
-	WORD $0x3dc0042d // ldr q13, [x1, #16]
-	WORD $0x4e31ce69 // fmla v9.4s, v19.4s, v17.4s
-	WORD $0x4e30ce67 // fmla v7.4s, v19.4s, v16.4s
-	WORD $0x4e2fce65 // fmla v5.4s, v19.4s, v15.4s
-	WORD $0x4e2ecda8 // fmla v8.4s, v13.4s, v14.4s
-	WORD $0x4e2ccda6 // fmla v6.4s, v13.4s, v12.4s
-	WORD $0x4e2bcda4 // fmla v4.4s, v13.4s, v11.4s
-	WORD $0x4e2acda2 // fmla v2.4s, v13.4s, v10.4s
-	WORD $0x54fff88b // b.lt 0x168
-	WORD $0xb5ffef19 // cbnz x25, 0x3c
-	WORD $0x4e29e52a // fcmeq v10.4s, v9.4s, v9.4s
-	WORD $0x6eea1c09 // bif v9.16b, v0.16b, v10.16b
-	WORD $0x3d8001e9 // str q9, [x15]
-	WORD $0x4e28e509 // fcmeq v9.4s, v8.4s, v8.4s
-	WORD $0x6ee91c08 // bif v8.16b, v0.16b, v9.16b
-	WORD $0x3d8005e8 // str q8, [x15, #16]
-	WORD $0x4e27e4e8 // fcmeq v8.4s, v7.4s, v7.4s
-	WORD $0x6ee81c07 // bif v7.16b, v0.16b, v8.16b
-	WORD $0x3d800207 // str q7, [x16]
-	WORD $0x4e26e4c7 // fcmeq v7.4s, v6.4s, v6.4s
-	WORD $0x6ee71c06 // bif v6.16b, v0.16b, v7.16b
-	WORD $0x3d800606 // str q6, [x16, #16]
-	WORD $0x4e25e4a6 // fcmeq v6.4s, v5.4s, v5.4s
-	WORD $0x8b0b01f0 // add x16, x15, x11
-	WORD $0x6ee61c05 // bif v5.16b, v0.16b, v6.16b
-	WORD $0x3d800205 // str q5, [x16]
-	WORD $0x4e24e485 // fcmeq v5.4s, v4.4s, v4.4s
-	WORD $0x6ee51c04 // bif v4.16b, v0.16b, v5.16b
-	WORD $0x3d800604 // str q4, [x16, #16]
-	WORD $0x4e23e464 // fcmeq v4.4s, v3.4s, v3.4s
-	WORD $0x6ee41c03 // bif v3.16b, v0.16b, v4.16b
-	WORD $0x3cac69e3 // str q3, [x15, x12]
-	WORD $0x17ffff88 // b 0xd8
-	WORD $0xd65f03c0 // ret
-	RET
-
 TEXT ·add4(SB), NOSPLIT|NOFRAME, $0-32
 	MOVD n+0(FP), R20
 	MOVD dst+8(FP), R21
@@ -1482,6 +1110,652 @@ TEXT ·sum16(SB), NOSPLIT|NOFRAME, $0-24
 	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
 	WORD $0xad000ac3 // stp q3, q2, [x22]
 	WORD $0xad0102c1 // stp q1, q0, [x22, #32]
+	WORD $0xd65f03c0 // ret
+	RET
+
+TEXT ·rotate4Lines(SB), NOSPLIT|NOFRAME, $0-40
+	MOVD from+0(FP), R20
+	MOVD stride+8(FP), R21
+	MOVD work+16(FP), R22
+	MOVD block+24(FP), R23
+	MOVD isB+32(FP), R24
+	WORD $0xd37ef6a9 // lsl x9, x21, #2
+	WORD $0x8b1506ad // add x13, x21, x21, lsl #1
+	WORD $0xd37beaa8 // lsl x8, x21, #5
+	WORD $0xd37df2ae // lsl x14, x21, #3
+	WORD $0x92807fef // mov x15, #-1024
+	WORD $0x52800a10 // mov w16, #80
+	WORD $0x8b15012c // add x12, x9, x21
+	WORD $0xd37df1ab // lsl x11, x13, #3
+	WORD $0xd37ef5ad // lsl x13, x13, #2
+	WORD $0xd37ef58c // lsl x12, x12, #2
+	WORD $0xcb09010a // sub x10, x8, x9
+	WORD $0xaa1603f1 // mov x17, x22
+	WORD $0xaa1f03f3 // mov x19, xzr
+	WORD $0x3cee6a80 // ldr q0, [x20, x14]
+	WORD $0x3ced6a81 // ldr q1, [x20, x13]
+	WORD $0xd27c0279 // eor x25, x19, #0x10
+	WORD $0x3cf57a82 // ldr q2, [x20, x21, lsl #4]
+	WORD $0x3cec6a83 // ldr q3, [x20, x12]
+	WORD $0x8b0f02da // add x26, x22, x15
+	WORD $0x3ceb6a84 // ldr q4, [x20, x11]
+	WORD $0x3cea6a85 // ldr q5, [x20, x10]
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3ce96a86 // ldr q6, [x20, x9]
+	WORD $0x3dc00287 // ldr q7, [x20]
+	WORD $0x8b080294 // add x20, x20, x8
+	WORD $0xb10201ef // adds x15, x15, #128
+	WORD $0x4e26d4e8 // fadd v8.4s, v7.4s, v6.4s
+	WORD $0x4ea6d4e6 // fsub v6.4s, v7.4s, v6.4s
+	WORD $0x4e21d407 // fadd v7.4s, v0.4s, v1.4s
+	WORD $0x4ea1d400 // fsub v0.4s, v0.4s, v1.4s
+	WORD $0x4e23d441 // fadd v1.4s, v2.4s, v3.4s
+	WORD $0x4ea3d442 // fsub v2.4s, v2.4s, v3.4s
+	WORD $0x4e25d483 // fadd v3.4s, v4.4s, v5.4s
+	WORD $0x4ea5d484 // fsub v4.4s, v4.4s, v5.4s
+	WORD $0x4e27d505 // fadd v5.4s, v8.4s, v7.4s
+	WORD $0x4ea7d507 // fsub v7.4s, v8.4s, v7.4s
+	WORD $0x4e20d4c8 // fadd v8.4s, v6.4s, v0.4s
+	WORD $0x4ea0d4c0 // fsub v0.4s, v6.4s, v0.4s
+	WORD $0x4e23d426 // fadd v6.4s, v1.4s, v3.4s
+	WORD $0x4ea3d421 // fsub v1.4s, v1.4s, v3.4s
+	WORD $0x4e24d443 // fadd v3.4s, v2.4s, v4.4s
+	WORD $0x4ea4d442 // fsub v2.4s, v2.4s, v4.4s
+	WORD $0x4e26d4a4 // fadd v4.4s, v5.4s, v6.4s
+	WORD $0x4ea6d4a5 // fsub v5.4s, v5.4s, v6.4s
+	WORD $0x4e23d506 // fadd v6.4s, v8.4s, v3.4s
+	WORD $0x4ea3d503 // fsub v3.4s, v8.4s, v3.4s
+	WORD $0x4e21d4e8 // fadd v8.4s, v7.4s, v1.4s
+	WORD $0x4ea1d4e1 // fsub v1.4s, v7.4s, v1.4s
+	WORD $0x4e22d407 // fadd v7.4s, v0.4s, v2.4s
+	WORD $0x4ea2d400 // fsub v0.4s, v0.4s, v2.4s
+	WORD $0x3c890624 // str q4, [x17], #144
+	WORD $0x3d810326 // str q6, [x25, #1024]
+	WORD $0xd27b0279 // eor x25, x19, #0x20
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3d810328 // str q8, [x25, #1024]
+	WORD $0xd27c0679 // eor x25, x19, #0x30
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3d810327 // str q7, [x25, #1024]
+	WORD $0xd27a0279 // eor x25, x19, #0x40
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3d810325 // str q5, [x25, #1024]
+	WORD $0xca100279 // eor x25, x19, x16
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3d810323 // str q3, [x25, #1024]
+	WORD $0xd27b0679 // eor x25, x19, #0x60
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3d810321 // str q1, [x25, #1024]
+	WORD $0xd27c0a79 // eor x25, x19, #0x70
+	WORD $0x91004273 // add x19, x19, #16
+	WORD $0x8b190359 // add x25, x26, x25
+	WORD $0x3d810320 // str q0, [x25, #1024]
+	WORD $0x54fff8c1 // b.ne 0x34
+	WORD $0x52800108 // mov w8, #8
+	WORD $0xaa1603e9 // mov x9, x22
+	WORD $0x3dc04120 // ldr q0, [x9, #256]
+	WORD $0x3dc06121 // ldr q1, [x9, #384]
+	WORD $0xf1000508 // subs x8, x8, #1
+	WORD $0x3dc08122 // ldr q2, [x9, #512]
+	WORD $0x3dc0a123 // ldr q3, [x9, #640]
+	WORD $0x3dc0c124 // ldr q4, [x9, #768]
+	WORD $0x3dc0e125 // ldr q5, [x9, #896]
+	WORD $0x3dc02126 // ldr q6, [x9, #128]
+	WORD $0x3dc00127 // ldr q7, [x9]
+	WORD $0x4e26d4e8 // fadd v8.4s, v7.4s, v6.4s
+	WORD $0x4ea6d4e6 // fsub v6.4s, v7.4s, v6.4s
+	WORD $0x4e21d407 // fadd v7.4s, v0.4s, v1.4s
+	WORD $0x4ea1d400 // fsub v0.4s, v0.4s, v1.4s
+	WORD $0x4e23d441 // fadd v1.4s, v2.4s, v3.4s
+	WORD $0x4ea3d442 // fsub v2.4s, v2.4s, v3.4s
+	WORD $0x4e25d483 // fadd v3.4s, v4.4s, v5.4s
+	WORD $0x4ea5d484 // fsub v4.4s, v4.4s, v5.4s
+	WORD $0x4e27d505 // fadd v5.4s, v8.4s, v7.4s
+	WORD $0x4ea7d507 // fsub v7.4s, v8.4s, v7.4s
+	WORD $0x4e20d4c8 // fadd v8.4s, v6.4s, v0.4s
+	WORD $0x4ea0d4c0 // fsub v0.4s, v6.4s, v0.4s
+	WORD $0x4e23d426 // fadd v6.4s, v1.4s, v3.4s
+	WORD $0x4ea3d421 // fsub v1.4s, v1.4s, v3.4s
+	WORD $0x4e24d443 // fadd v3.4s, v2.4s, v4.4s
+	WORD $0x4ea4d442 // fsub v2.4s, v2.4s, v4.4s
+	WORD $0x4e26d4a4 // fadd v4.4s, v5.4s, v6.4s
+	WORD $0x4ea6d4a5 // fsub v5.4s, v5.4s, v6.4s
+	WORD $0x4e23d506 // fadd v6.4s, v8.4s, v3.4s
+	WORD $0x4ea3d503 // fsub v3.4s, v8.4s, v3.4s
+	WORD $0x4e21d4e8 // fadd v8.4s, v7.4s, v1.4s
+	WORD $0x4ea1d4e1 // fsub v1.4s, v7.4s, v1.4s
+	WORD $0x4e22d407 // fadd v7.4s, v0.4s, v2.4s
+	WORD $0x4ea2d400 // fsub v0.4s, v0.4s, v2.4s
+	WORD $0x3d800124 // str q4, [x9]
+	WORD $0x3d802126 // str q6, [x9, #128]
+	WORD $0x3d804128 // str q8, [x9, #256]
+	WORD $0x3d806127 // str q7, [x9, #384]
+	WORD $0x3d808125 // str q5, [x9, #512]
+	WORD $0x3d80a123 // str q3, [x9, #640]
+	WORD $0x3d80c121 // str q1, [x9, #768]
+	WORD $0x3d80e120 // str q0, [x9, #896]
+	WORD $0x91004129 // add x9, x9, #16
+	WORD $0x54fffac1 // b.ne 0x128
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x910042c8 // add x8, x22, #16
+	WORD $0x92800029 // mov x9, #-2
+	WORD $0x14000007 // b 0x1fc
+	WORD $0x4e22f421 // fmax v1.4s, v1.4s, v2.4s
+	WORD $0x4e21f400 // fmax v0.4s, v0.4s, v1.4s
+	WORD $0x91000929 // add x9, x9, #2
+	WORD $0x91008108 // add x8, x8, #32
+	WORD $0xf100f93f // cmp x9, #62
+	WORD $0x540000e2 // b.hs 0x214
+	WORD $0xad7f8901 // ldp q1, q2, [x8, #-16]
+	WORD $0x4ea0f821 // fabs v1.4s, v1.4s
+	WORD $0x4ea0f842 // fabs v2.4s, v2.4s
+	WORD $0xb4fffef8 // cbz x24, 0x1e4
+	WORD $0x4e22d421 // fadd v1.4s, v1.4s, v2.4s
+	WORD $0x17fffff6 // b 0x1e8
+	WORD $0x52a85fc8 // mov w8, #1123942400
+	WORD $0xf100031f // cmp x24, #0
+	WORD $0x4e040d01 // dup v1.4s, w8
+	WORD $0x52a1b008 // mov w8, #226492416
+	WORD $0x4e040d02 // dup v2.4s, w8
+	WORD $0x52804088 // mov w8, #516
+	WORD $0x72a75028 // movk w8, #14977, lsl #16
+	WORD $0x4e22f402 // fmax v2.4s, v0.4s, v2.4s
+	WORD $0x6e22fc21 // fdiv v1.4s, v1.4s, v2.4s
+	WORD $0x4e040d02 // dup v2.4s, w8
+	WORD $0x12800068 // mov w8, #-4
+	WORD $0x4e040d03 // dup v3.4s, w8
+	WORD $0x52ae3008 // mov w8, #1904214016
+	WORD $0x6e22dc02 // fmul v2.4s, v0.4s, v2.4s
+	WORD $0x4e221c62 // and v2.16b, v3.16b, v2.16b
+	WORD $0x4e040d03 // dup v3.4s, w8
+	WORD $0x52aff808 // mov w8, #2143289344
+	WORD $0x6ea0e460 // fcmgt v0.4s, v3.4s, v0.4s
+	WORD $0x4e040d03 // dup v3.4s, w8
+	WORD $0x3201c3e8 // mov w8, #-2139062144
+	WORD $0x1a9f0108 // csel w8, w8, wzr, eq
+	WORD $0x6e631c40 // bsl v0.16b, v2.16b, v3.16b
+	WORD $0x3d8102e0 // str q0, [x23, #1024]
+	WORD $0x4e040d00 // dup v0.4s, w8
+	WORD $0xaa1f03e8 // mov x8, xzr
+	WORD $0x8b0802c9 // add x9, x22, x8
+	WORD $0xad400d22 // ldp q2, q3, [x9]
+	WORD $0xad411524 // ldp q4, q5, [x9, #32]
+	WORD $0x6e22dc22 // fmul v2.4s, v1.4s, v2.4s
+	WORD $0x6e23dc23 // fmul v3.4s, v1.4s, v3.4s
+	WORD $0x6e24dc24 // fmul v4.4s, v1.4s, v4.4s
+	WORD $0x6e25dc25 // fmul v5.4s, v1.4s, v5.4s
+	WORD $0x4e21a842 // fcvtns v2.4s, v2.4s
+	WORD $0x4e21a863 // fcvtns v3.4s, v3.4s
+	WORD $0x4e21a884 // fcvtns v4.4s, v4.4s
+	WORD $0x4e21a8a5 // fcvtns v5.4s, v5.4s
+	WORD $0x6f285462 // sli v2.4s, v3.4s, #8
+	WORD $0x6f2854a4 // sli v4.4s, v5.4s, #8
+	WORD $0x6f305482 // sli v2.4s, v4.4s, #16
+	WORD $0x6e201c42 // eor v2.16b, v2.16b, v0.16b
+	WORD $0x3ca86ae2 // str q2, [x23, x8]
+	WORD $0x91010108 // add x8, x8, #64
+	WORD $0xf110011f // cmp x8, #1024
+	WORD $0x54fffdc1 // b.ne 0x278
+	WORD $0xd65f03c0 // ret
+	RET
+
+TEXT ·quantize4HalfLines(SB), NOSPLIT|NOFRAME, $0-24
+	MOVD from+0(FP), R20
+	MOVD stride+8(FP), R21
+	MOVD block+16(FP), R22
+	WORD $0x52aff008 // mov w8, #2139095040
+	WORD $0x52800809 // mov w9, #64
+	WORD $0xaa1403ea // mov x10, x20
+	WORD $0x4e040d00 // dup v0.4s, w8
+	WORD $0x52a1b008 // mov w8, #226492416
+	WORD $0x4e040d01 // dup v1.4s, w8
+	WORD $0xd37ef6a8 // lsl x8, x21, #2
+	WORD $0x3dc00142 // ldr q2, [x10]
+	WORD $0xf1000529 // subs x9, x9, #1
+	WORD $0x8b08014a // add x10, x10, x8
+	WORD $0x4e201c42 // and v2.16b, v2.16b, v0.16b
+	WORD $0x6ea26421 // umax v1.4s, v1.4s, v2.4s
+	WORD $0x54ffff61 // b.ne 0x1c
+	WORD $0x6ea18400 // sub v0.4s, v0.4s, v1.4s
+	WORD $0x8b1506a9 // add x9, x21, x21, lsl #1
+	WORD $0x6f00e401 // movi v1.2d, #0000000000000000
+	WORD $0x6f00e402 // movi v2.2d, #0000000000000000
+	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
+	WORD $0xd37ceeab // lsl x11, x21, #4
+	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
+	WORD $0xd37ef52a // lsl x10, x9, #2
+	WORD $0xd37df2a9 // lsl x9, x21, #3
+	WORD $0x9280006c // mov x12, #-4
+	WORD $0xaa1403ed // mov x13, x20
+	WORD $0x3dc001a5 // ldr q5, [x13]
+	WORD $0x9100118c // add x12, x12, #4
+	WORD $0xf100f19f // cmp x12, #60
+	WORD $0x6e20dca5 // fmul v5.4s, v5.4s, v0.4s
+	WORD $0x4e25cca4 // fmla v4.4s, v5.4s, v5.4s
+	WORD $0x3ce869a5 // ldr q5, [x13, x8]
+	WORD $0x6e20dca5 // fmul v5.4s, v5.4s, v0.4s
+	WORD $0x4e25cca3 // fmla v3.4s, v5.4s, v5.4s
+	WORD $0x3ce969a5 // ldr q5, [x13, x9]
+	WORD $0x6e20dca5 // fmul v5.4s, v5.4s, v0.4s
+	WORD $0x4e25cca2 // fmla v2.4s, v5.4s, v5.4s
+	WORD $0x3cea69a5 // ldr q5, [x13, x10]
+	WORD $0x8b0b01ad // add x13, x13, x11
+	WORD $0x6e20dca5 // fmul v5.4s, v5.4s, v0.4s
+	WORD $0x4e25cca1 // fmla v1.4s, v5.4s, v5.4s
+	WORD $0x54fffe23 // b.lo 0x60
+	WORD $0x4e23d483 // fadd v3.4s, v4.4s, v3.4s
+	WORD $0x4e21d441 // fadd v1.4s, v2.4s, v1.4s
+	WORD $0x52a8afea // mov w10, #1165950976
+	WORD $0x4e21d461 // fadd v1.4s, v3.4s, v1.4s
+	WORD $0x6ea1f822 // fsqrt v2.4s, v1.4s
+	WORD $0x1e270141 // fmov s1, w10
+	WORD $0x52a7500a // mov w10, #981467136
+	WORD $0x4e040423 // dup v3.4s, v1.s[0]
+	WORD $0x1e270141 // fmov s1, w10
+	WORD $0xaa1f03ea // mov x10, xzr
+	WORD $0x4e040421 // dup v1.4s, v1.s[0]
+	WORD $0x4e21f441 // fmax v1.4s, v2.4s, v1.4s
+	WORD $0x6e23fc42 // fdiv v2.4s, v2.4s, v3.4s
+	WORD $0x6e21fc61 // fdiv v1.4s, v3.4s, v1.4s
+	WORD $0x6e20dc21 // fmul v1.4s, v1.4s, v0.4s
+	WORD $0x6e20fc40 // fdiv v0.4s, v2.4s, v0.4s
+	WORD $0x3d8202c0 // str q0, [x22, #2048]
+	WORD $0x3dc00280 // ldr q0, [x20]
+	WORD $0x3ce86a82 // ldr q2, [x20, x8]
+	WORD $0x8b090294 // add x20, x20, x9
+	WORD $0x6e20dc20 // fmul v0.4s, v1.4s, v0.4s
+	WORD $0x6e22dc22 // fmul v2.4s, v1.4s, v2.4s
+	WORD $0x4e218800 // frintn v0.4s, v0.4s
+	WORD $0x4e218842 // frintn v2.4s, v2.4s
+	WORD $0x0e216800 // fcvtn v0.4h, v0.4s
+	WORD $0x0e216842 // fcvtn v2.4h, v2.4s
+	WORD $0x0e217800 // fcvtl v0.4s, v0.4h
+	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
+	WORD $0x4ea1b800 // fcvtzs v0.4s, v0.4s
+	WORD $0x4ea1b842 // fcvtzs v2.4s, v2.4s
+	WORD $0x6f305440 // sli v0.4s, v2.4s, #16
+	WORD $0x3caa6ac0 // str q0, [x22, x10]
+	WORD $0x9101014a // add x10, x10, #64
+	WORD $0xf120015f // cmp x10, #2048
+	WORD $0x54fffde1 // b.ne 0xe4
+	WORD $0xd65f03c0 // ret
+	RET
+
+TEXT ·rotated4x16(SB), NOSPLIT|NOFRAME, $0-64
+	MOVD blocks+0(FP), R20
+	MOVD a+8(FP), R21
+	MOVD left+16(FP), R22
+	MOVD right+24(FP), R23
+	MOVD dst+32(FP), R24
+	MOVD stride+40(FP), R25
+	MOVD bias+48(FP), R26
+	MOVD addTo+56(FP), R27
+	WORD $0x52aff809 // mov w9, #2143289344
+	WORD $0x8b140e88 // add x8, x20, x20, lsl #3
+	WORD $0x8b19072a // add x10, x25, x25, lsl #1
+	WORD $0x1e270120 // fmov s0, w9
+	WORD $0x4f04e401 // movi v1.16b, #128
+	WORD $0xd37be908 // lsl x8, x8, #5
+	WORD $0xd37df329 // lsl x9, x25, #3
+	WORD $0xd37ef54a // lsl x10, x10, #2
+	WORD $0x5280002c // mov w12, #1
+	WORD $0xaa1f03ed // mov x13, xzr
+	WORD $0x4e040400 // dup v0.4s, v0.s[0]
+	WORD $0x1400002e // b 0xe4
+	WORD $0x3dc001ca // ldr q10, [x14]
+	WORD $0x4e2ad529 // fadd v9.4s, v9.4s, v10.4s
+	WORD $0x4e29e52a // fcmeq v10.4s, v9.4s, v9.4s
+	WORD $0x6eea1c09 // bif v9.16b, v0.16b, v10.16b
+	WORD $0x3d800189 // str q9, [x12]
+	WORD $0x3dc005c9 // ldr q9, [x14, #16]
+	WORD $0x4e29d508 // fadd v8.4s, v8.4s, v9.4s
+	WORD $0x4e28e509 // fcmeq v9.4s, v8.4s, v8.4s
+	WORD $0x6ee91c08 // bif v8.16b, v0.16b, v9.16b
+	WORD $0x3d800588 // str q8, [x12, #16]
+	WORD $0x3dc001c8 // ldr q8, [x14]
+	WORD $0x4e28d4e7 // fadd v7.4s, v7.4s, v8.4s
+	WORD $0x4e27e4e8 // fcmeq v8.4s, v7.4s, v7.4s
+	WORD $0x6ee81c07 // bif v7.16b, v0.16b, v8.16b
+	WORD $0x3d8001a7 // str q7, [x13]
+	WORD $0x3dc005c7 // ldr q7, [x14, #16]
+	WORD $0x4e27d4c6 // fadd v6.4s, v6.4s, v7.4s
+	WORD $0x4e26e4c7 // fcmeq v7.4s, v6.4s, v6.4s
+	WORD $0x6ee71c06 // bif v6.16b, v0.16b, v7.16b
+	WORD $0x3d8005a6 // str q6, [x13, #16]
+	WORD $0x8b09018d // add x13, x12, x9
+	WORD $0x3dc001c6 // ldr q6, [x14]
+	WORD $0x4e26d4a5 // fadd v5.4s, v5.4s, v6.4s
+	WORD $0x4e25e4a6 // fcmeq v6.4s, v5.4s, v5.4s
+	WORD $0x6ee61c05 // bif v5.16b, v0.16b, v6.16b
+	WORD $0x3d8001a5 // str q5, [x13]
+	WORD $0x3dc005c5 // ldr q5, [x14, #16]
+	WORD $0x4e25d484 // fadd v4.4s, v4.4s, v5.4s
+	WORD $0x4e24e485 // fcmeq v5.4s, v4.4s, v4.4s
+	WORD $0x6ee51c04 // bif v4.16b, v0.16b, v5.16b
+	WORD $0x3d8005a4 // str q4, [x13, #16]
+	WORD $0x3dc001c4 // ldr q4, [x14]
+	WORD $0x4e24d463 // fadd v3.4s, v3.4s, v4.4s
+	WORD $0x4e23e464 // fcmeq v4.4s, v3.4s, v3.4s
+	WORD $0x6ee41c03 // bif v3.16b, v0.16b, v4.16b
+	WORD $0x3caa6983 // str q3, [x12, x10]
+	WORD $0x3dc005c3 // ldr q3, [x14, #16]
+	WORD $0x4e23d442 // fadd v2.4s, v2.4s, v3.4s
+	WORD $0x4e22e443 // fcmeq v3.4s, v2.4s, v2.4s
+	WORD $0x8b0a018c // add x12, x12, x10
+	WORD $0x5280010d // mov w13, #8
+	WORD $0x6ee31c02 // bif v2.16b, v0.16b, v3.16b
+	WORD $0x3d800582 // str q2, [x12, #16]
+	WORD $0x2a1f03ec // mov w12, wzr
+	WORD $0x36000ecb // tbz w11, #0, 0x2b8
+	WORD $0xd37ef5ae // lsl x14, x13, #2
+	WORD $0x2a0c03eb // mov w11, w12
+	WORD $0x8b0e030c // add x12, x24, x14
+	WORD $0x8b19098d // add x13, x12, x25, lsl #2
+	WORD $0xb400015b // cbz x27, 0x11c
+	WORD $0x8b09018f // add x15, x12, x9
+	WORD $0xad402189 // ldp q9, q8, [x12]
+	WORD $0xad4019a7 // ldp q7, q6, [x13]
+	WORD $0x3dc005e4 // ldr q4, [x15, #16]
+	WORD $0x8b0a018f // add x15, x12, x10
+	WORD $0x3ce96985 // ldr q5, [x12, x9]
+	WORD $0x3cea6983 // ldr q3, [x12, x10]
+	WORD $0x3dc005e2 // ldr q2, [x15, #16]
+	WORD $0x14000009 // b 0x13c
+	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
+	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
+	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
+	WORD $0x6f00e409 // movi v9.2d, #0000000000000000
+	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
+	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
+	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
+	WORD $0x6f00e402 // movi v2.2d, #0000000000000000
+	WORD $0x7200017f // tst w11, #0x1
+	WORD $0x8b0e034e // add x14, x26, x14
+	WORD $0x9a9712cf // csel x15, x22, x23, ne
+	WORD $0xf100035f // cmp x26, #0
+	WORD $0x9a8e03ee // csel x14, xzr, x14, eq
+	WORD $0xf100069f // cmp x20, #1
+	WORD $0x5400082b // b.lt 0x258
+	WORD $0x910041f0 // add x16, x15, #16
+	WORD $0xaa1503f1 // mov x17, x21
+	WORD $0xaa1f03f3 // mov x19, xzr
+	WORD $0x6f00e40a // movi v10.2d, #0000000000000000
+	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
+	WORD $0xd37ef660 // lsl x0, x19, #2
+	WORD $0x6f00e40b // movi v11.2d, #0000000000000000
+	WORD $0x6f00e40f // movi v15.2d, #0000000000000000
+	WORD $0x928001e2 // mov x2, #-16
+	WORD $0x6f00e40c // movi v12.2d, #0000000000000000
+	WORD $0x6f00e410 // movi v16.2d, #0000000000000000
+	WORD $0x8b0002a1 // add x1, x21, x0
+	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
+	WORD $0x6f00e411 // movi v17.2d, #0000000000000000
+	WORD $0x8b0001e0 // add x0, x15, x0
+	WORD $0xaa1003e3 // mov x3, x16
+	WORD $0xaa1103e4 // mov x4, x17
+	WORD $0x3cc40492 // ldr q18, [x4], #64
+	WORD $0x91004042 // add x2, x2, #16
+	WORD $0xad7fcc74 // ldp q20, q19, [x3, #-16]
+	WORD $0x91010063 // add x3, x3, #64
+	WORD $0x6e211e52 // eor v18.16b, v18.16b, v1.16b
+	WORD $0xf103c05f // cmp x2, #240
+	WORD $0x4f92e291 // sdot v17.4s, v20.16b, v18.4b[0]
+	WORD $0x4fb2e290 // sdot v16.4s, v20.16b, v18.4b[1]
+	WORD $0x4f92ea8f // sdot v15.4s, v20.16b, v18.4b[2]
+	WORD $0x4fb2ea8d // sdot v13.4s, v20.16b, v18.4b[3]
+	WORD $0x4f92e26e // sdot v14.4s, v19.16b, v18.4b[0]
+	WORD $0x4fb2e26c // sdot v12.4s, v19.16b, v18.4b[1]
+	WORD $0x4f92ea6b // sdot v11.4s, v19.16b, v18.4b[2]
+	WORD $0x4fb2ea6a // sdot v10.4s, v19.16b, v18.4b[3]
+	WORD $0x54fffe43 // b.lo 0x19c
+	WORD $0x4e21d9ad // scvtf v13.4s, v13.4s
+	WORD $0x3dc10032 // ldr q18, [x1, #1024]
+	WORD $0x4e21da31 // scvtf v17.4s, v17.4s
+	WORD $0x4e21da10 // scvtf v16.4s, v16.4s
+	WORD $0x4e21d9ef // scvtf v15.4s, v15.4s
+	WORD $0x3dc10013 // ldr q19, [x0, #1024]
+	WORD $0x4e21d9ce // scvtf v14.4s, v14.4s
+	WORD $0x4e21d98c // scvtf v12.4s, v12.4s
+	WORD $0x91048273 // add x19, x19, #288
+	WORD $0x4e21d96b // scvtf v11.4s, v11.4s
+	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
+	WORD $0x91120231 // add x17, x17, #1152
+	WORD $0x4fb299ad // fmul v13.4s, v13.4s, v18.s[3]
+	WORD $0x4f929231 // fmul v17.4s, v17.4s, v18.s[0]
+	WORD $0x91120210 // add x16, x16, #1152
+	WORD $0x4fb29210 // fmul v16.4s, v16.4s, v18.s[1]
+	WORD $0x4f9299ef // fmul v15.4s, v15.4s, v18.s[2]
+	WORD $0xeb08027f // cmp x19, x8
+	WORD $0x4f9291ce // fmul v14.4s, v14.4s, v18.s[0]
+	WORD $0x4fb2918c // fmul v12.4s, v12.4s, v18.s[1]
+	WORD $0x4f92996b // fmul v11.4s, v11.4s, v18.s[2]
+	WORD $0x4fb2994a // fmul v10.4s, v10.4s, v18.s[3]
+	WORD $0x4e2dce63 // fmla v3.4s, v19.4s, v13.4s
+	WORD $0x3dc1040d // ldr q13, [x0, #1040]
+	WORD $0x4e31ce69 // fmla v9.4s, v19.4s, v17.4s
+	WORD $0x4e30ce67 // fmla v7.4s, v19.4s, v16.4s
+	WORD $0x4e2fce65 // fmla v5.4s, v19.4s, v15.4s
+	WORD $0x4e2ecda8 // fmla v8.4s, v13.4s, v14.4s
+	WORD $0x4e2ccda6 // fmla v6.4s, v13.4s, v12.4s
+	WORD $0x4e2bcda4 // fmla v4.4s, v13.4s, v11.4s
+	WORD $0x4e2acda2 // fmla v2.4s, v13.4s, v10.4s
+	WORD $0x54fff88b // b.lt 0x164
+	WORD $0xb5ffeece // cbnz x14, 0x30
+	WORD $0x4e29e52a // fcmeq v10.4s, v9.4s, v9.4s
+	WORD $0x6eea1c09 // bif v9.16b, v0.16b, v10.16b
+	WORD $0x3d800189 // str q9, [x12]
+	WORD $0x4e28e509 // fcmeq v9.4s, v8.4s, v8.4s
+	WORD $0x6ee91c08 // bif v8.16b, v0.16b, v9.16b
+	WORD $0x3d800588 // str q8, [x12, #16]
+	WORD $0x4e27e4e8 // fcmeq v8.4s, v7.4s, v7.4s
+	WORD $0x6ee81c07 // bif v7.16b, v0.16b, v8.16b
+	WORD $0x3d8001a7 // str q7, [x13]
+	WORD $0x4e26e4c7 // fcmeq v7.4s, v6.4s, v6.4s
+	WORD $0x6ee71c06 // bif v6.16b, v0.16b, v7.16b
+	WORD $0x3d8005a6 // str q6, [x13, #16]
+	WORD $0x4e25e4a6 // fcmeq v6.4s, v5.4s, v5.4s
+	WORD $0x8b09018d // add x13, x12, x9
+	WORD $0x6ee61c05 // bif v5.16b, v0.16b, v6.16b
+	WORD $0x3d8001a5 // str q5, [x13]
+	WORD $0x4e24e485 // fcmeq v5.4s, v4.4s, v4.4s
+	WORD $0x6ee51c04 // bif v4.16b, v0.16b, v5.16b
+	WORD $0x3d8005a4 // str q4, [x13, #16]
+	WORD $0x4e23e464 // fcmeq v4.4s, v3.4s, v3.4s
+	WORD $0x6ee41c03 // bif v3.16b, v0.16b, v4.16b
+	WORD $0x3caa6983 // str q3, [x12, x10]
+	WORD $0x17ffff85 // b 0xc8
+	WORD $0xd65f03c0 // ret
+	RET
+
+TEXT ·half4x16(SB), NOSPLIT|NOFRAME, $0-64
+	MOVD blocks+0(FP), R20
+	MOVD a+8(FP), R21
+	MOVD left+16(FP), R22
+	MOVD right+24(FP), R23
+	MOVD dst+32(FP), R24
+	MOVD stride+40(FP), R25
+	MOVD bias+48(FP), R26
+	MOVD addTo+56(FP), R27
+	WORD $0x52aff809 // mov w9, #2143289344
+	WORD $0x8b141688 // add x8, x20, x20, lsl #5
+	WORD $0x8b19072a // add x10, x25, x25, lsl #1
+	WORD $0x1e270120 // fmov s0, w9
+	WORD $0x5280002c // mov w12, #1
+	WORD $0xd37ced08 // lsl x8, x8, #4
+	WORD $0xd37df329 // lsl x9, x25, #3
+	WORD $0xd37ef54a // lsl x10, x10, #2
+	WORD $0xaa1f03ed // mov x13, xzr
+	WORD $0x4e040411 // dup v17.4s, v0.s[0]
+	WORD $0x1400002e // b 0xe0
+	WORD $0x3dc001c0 // ldr q0, [x14]
+	WORD $0x4e20d500 // fadd v0.4s, v8.4s, v0.4s
+	WORD $0x4e20e408 // fcmeq v8.4s, v0.4s, v0.4s
+	WORD $0x6ee81e20 // bif v0.16b, v17.16b, v8.16b
+	WORD $0x3d800180 // str q0, [x12]
+	WORD $0x3dc005c0 // ldr q0, [x14, #16]
+	WORD $0x4e20d4e0 // fadd v0.4s, v7.4s, v0.4s
+	WORD $0x4e20e407 // fcmeq v7.4s, v0.4s, v0.4s
+	WORD $0x6ee71e20 // bif v0.16b, v17.16b, v7.16b
+	WORD $0x3d800580 // str q0, [x12, #16]
+	WORD $0x3dc001c0 // ldr q0, [x14]
+	WORD $0x4e20d4c0 // fadd v0.4s, v6.4s, v0.4s
+	WORD $0x4e20e406 // fcmeq v6.4s, v0.4s, v0.4s
+	WORD $0x6ee61e20 // bif v0.16b, v17.16b, v6.16b
+	WORD $0x3d8001a0 // str q0, [x13]
+	WORD $0x3dc005c0 // ldr q0, [x14, #16]
+	WORD $0x4e20d4a0 // fadd v0.4s, v5.4s, v0.4s
+	WORD $0x4e20e405 // fcmeq v5.4s, v0.4s, v0.4s
+	WORD $0x6ee51e20 // bif v0.16b, v17.16b, v5.16b
+	WORD $0x3d8005a0 // str q0, [x13, #16]
+	WORD $0x8b09018d // add x13, x12, x9
+	WORD $0x3dc001c0 // ldr q0, [x14]
+	WORD $0x4e20d480 // fadd v0.4s, v4.4s, v0.4s
+	WORD $0x4e20e404 // fcmeq v4.4s, v0.4s, v0.4s
+	WORD $0x6ee41e20 // bif v0.16b, v17.16b, v4.16b
+	WORD $0x3d8001a0 // str q0, [x13]
+	WORD $0x3dc005c0 // ldr q0, [x14, #16]
+	WORD $0x4e20d460 // fadd v0.4s, v3.4s, v0.4s
+	WORD $0x4e20e403 // fcmeq v3.4s, v0.4s, v0.4s
+	WORD $0x6ee31e20 // bif v0.16b, v17.16b, v3.16b
+	WORD $0x3d8005a0 // str q0, [x13, #16]
+	WORD $0x3dc001c0 // ldr q0, [x14]
+	WORD $0x4e20d440 // fadd v0.4s, v2.4s, v0.4s
+	WORD $0x4e20e402 // fcmeq v2.4s, v0.4s, v0.4s
+	WORD $0x6ee21e20 // bif v0.16b, v17.16b, v2.16b
+	WORD $0x3caa6980 // str q0, [x12, x10]
+	WORD $0x3dc005c0 // ldr q0, [x14, #16]
+	WORD $0x4e20d421 // fadd v1.4s, v1.4s, v0.4s
+	WORD $0x4e21e420 // fcmeq v0.4s, v1.4s, v1.4s
+	WORD $0x8b0a018c // add x12, x12, x10
+	WORD $0x5280010d // mov w13, #8
+	WORD $0x6e711c20 // bsl v0.16b, v1.16b, v17.16b
+	WORD $0x3d800580 // str q0, [x12, #16]
+	WORD $0x2a1f03ec // mov w12, wzr
+	WORD $0x36000fab // tbz w11, #0, 0x2d0
+	WORD $0xd37ef5ae // lsl x14, x13, #2
+	WORD $0x2a0c03eb // mov w11, w12
+	WORD $0x8b0e030c // add x12, x24, x14
+	WORD $0x8b19098d // add x13, x12, x25, lsl #2
+	WORD $0xb400015b // cbz x27, 0x118
+	WORD $0x8b09018f // add x15, x12, x9
+	WORD $0xad401d88 // ldp q8, q7, [x12]
+	WORD $0xad4015a6 // ldp q6, q5, [x13]
+	WORD $0x3dc005e3 // ldr q3, [x15, #16]
+	WORD $0x8b0a018f // add x15, x12, x10
+	WORD $0x3ce96984 // ldr q4, [x12, x9]
+	WORD $0x3cea6982 // ldr q2, [x12, x10]
+	WORD $0x3dc005e1 // ldr q1, [x15, #16]
+	WORD $0x14000009 // b 0x138
+	WORD $0x6f00e402 // movi v2.2d, #0000000000000000
+	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
+	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
+	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
+	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
+	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
+	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
+	WORD $0x6f00e401 // movi v1.2d, #0000000000000000
+	WORD $0x7200017f // tst w11, #0x1
+	WORD $0x8b0e034e // add x14, x26, x14
+	WORD $0x9a9712cf // csel x15, x22, x23, ne
+	WORD $0xf100035f // cmp x26, #0
+	WORD $0x9a8e03ee // csel x14, xzr, x14, eq
+	WORD $0xf100069f // cmp x20, #1
+	WORD $0x5400090b // b.lt 0x270
+	WORD $0xaa0f03f0 // mov x16, x15
+	WORD $0xaa1503f1 // mov x17, x21
+	WORD $0xaa1f03f3 // mov x19, xzr
+	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
+	WORD $0x6f00e40c // movi v12.2d, #0000000000000000
+	WORD $0xd37ef660 // lsl x0, x19, #2
+	WORD $0x6f00e410 // movi v16.2d, #0000000000000000
+	WORD $0x6f00e40b // movi v11.2d, #0000000000000000
+	WORD $0x928001e2 // mov x2, #-16
+	WORD $0x6f00e40f // movi v15.2d, #0000000000000000
+	WORD $0x6f00e40a // movi v10.2d, #0000000000000000
+	WORD $0x8b0002a1 // add x1, x21, x0
+	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
+	WORD $0x6f00e409 // movi v9.2d, #0000000000000000
+	WORD $0x8b0001e0 // add x0, x15, x0
+	WORD $0xaa1003e3 // mov x3, x16
+	WORD $0xaa1103e4 // mov x4, x17
+	WORD $0x4c408472 // ld2 { v18.8h, v19.8h }, [x3]
+	WORD $0x91004042 // add x2, x2, #16
+	WORD $0x91010063 // add x3, x3, #64
+	WORD $0xf107c05f // cmp x2, #496
+	WORD $0x3cc40480 // ldr q0, [x4], #64
+	WORD $0x0f40224d // smlal v13.4s, v18.4h, v0.h[0]
+	WORD $0x4f40224c // smlal2 v12.4s, v18.8h, v0.h[0]
+	WORD $0x0f602250 // smlal v16.4s, v18.4h, v0.h[2]
+	WORD $0x4f60224b // smlal2 v11.4s, v18.8h, v0.h[2]
+	WORD $0x0f402a4f // smlal v15.4s, v18.4h, v0.h[4]
+	WORD $0x4f402a4a // smlal2 v10.4s, v18.8h, v0.h[4]
+	WORD $0x0f602a4e // smlal v14.4s, v18.4h, v0.h[6]
+	WORD $0x4f602a49 // smlal2 v9.4s, v18.8h, v0.h[6]
+	WORD $0x0f50226d // smlal v13.4s, v19.4h, v0.h[1]
+	WORD $0x4f50226c // smlal2 v12.4s, v19.8h, v0.h[1]
+	WORD $0x0f702270 // smlal v16.4s, v19.4h, v0.h[3]
+	WORD $0x4f70226b // smlal2 v11.4s, v19.8h, v0.h[3]
+	WORD $0x0f502a6f // smlal v15.4s, v19.4h, v0.h[5]
+	WORD $0x4f502a6a // smlal2 v10.4s, v19.8h, v0.h[5]
+	WORD $0x0f702a6e // smlal v14.4s, v19.4h, v0.h[7]
+	WORD $0x4f702a69 // smlal2 v9.4s, v19.8h, v0.h[7]
+	WORD $0x54fffd63 // b.lo 0x198
+	WORD $0x3dc20020 // ldr q0, [x1, #2048]
+	WORD $0x3dc20012 // ldr q18, [x0, #2048]
+	WORD $0x4e21d9ad // scvtf v13.4s, v13.4s
+	WORD $0x4e21d98c // scvtf v12.4s, v12.4s
+	WORD $0x4e21d96b // scvtf v11.4s, v11.4s
+	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
+	WORD $0x4f809253 // fmul v19.4s, v18.4s, v0.s[0]
+	WORD $0x4e21d929 // scvtf v9.4s, v9.4s
+	WORD $0x91084273 // add x19, x19, #528
+	WORD $0x91210231 // add x17, x17, #2112
+	WORD $0x91210210 // add x16, x16, #2112
+	WORD $0xeb08027f // cmp x19, x8
+	WORD $0x4e2dce68 // fmla v8.4s, v19.4s, v13.4s
+	WORD $0x4e21da0d // scvtf v13.4s, v16.4s
+	WORD $0x4fa09250 // fmul v16.4s, v18.4s, v0.s[1]
+	WORD $0x4e2dce06 // fmla v6.4s, v16.4s, v13.4s
+	WORD $0x4e21d9ed // scvtf v13.4s, v15.4s
+	WORD $0x4f809a4f // fmul v15.4s, v18.4s, v0.s[2]
+	WORD $0x4e2dcde4 // fmla v4.4s, v15.4s, v13.4s
+	WORD $0x4e21d9cd // scvtf v13.4s, v14.4s
+	WORD $0x4fa09a4e // fmul v14.4s, v18.4s, v0.s[3]
+	WORD $0x4e2dcdc2 // fmla v2.4s, v14.4s, v13.4s
+	WORD $0x3dc2040d // ldr q13, [x0, #2064]
+	WORD $0x4f8091ae // fmul v14.4s, v13.4s, v0.s[0]
+	WORD $0x4e2ccdc7 // fmla v7.4s, v14.4s, v12.4s
+	WORD $0x4fa091ac // fmul v12.4s, v13.4s, v0.s[1]
+	WORD $0x4e2bcd85 // fmla v5.4s, v12.4s, v11.4s
+	WORD $0x4f8099ab // fmul v11.4s, v13.4s, v0.s[2]
+	WORD $0x4fa099a0 // fmul v0.4s, v13.4s, v0.s[3]
+	WORD $0x4e2acd63 // fmla v3.4s, v11.4s, v10.4s
+	WORD $0x4e29cc01 // fmla v1.4s, v0.4s, v9.4s
+	WORD $0x54fff7ab // b.lt 0x160
+	WORD $0xb5ffedee // cbnz x14, 0x2c
+	WORD $0x4e28e500 // fcmeq v0.4s, v8.4s, v8.4s
+	WORD $0x6e711d00 // bsl v0.16b, v8.16b, v17.16b
+	WORD $0x3d800180 // str q0, [x12]
+	WORD $0x4e27e4e0 // fcmeq v0.4s, v7.4s, v7.4s
+	WORD $0x6e711ce0 // bsl v0.16b, v7.16b, v17.16b
+	WORD $0x3d800580 // str q0, [x12, #16]
+	WORD $0x4e26e4c0 // fcmeq v0.4s, v6.4s, v6.4s
+	WORD $0x6e711cc0 // bsl v0.16b, v6.16b, v17.16b
+	WORD $0x3d8001a0 // str q0, [x13]
+	WORD $0x4e25e4a0 // fcmeq v0.4s, v5.4s, v5.4s
+	WORD $0x6e711ca0 // bsl v0.16b, v5.16b, v17.16b
+	WORD $0x3d8005a0 // str q0, [x13, #16]
+	WORD $0x4e24e480 // fcmeq v0.4s, v4.4s, v4.4s
+	WORD $0x8b09018d // add x13, x12, x9
+	WORD $0x6e711c80 // bsl v0.16b, v4.16b, v17.16b
+	WORD $0x3d8001a0 // str q0, [x13]
+	WORD $0x4e23e460 // fcmeq v0.4s, v3.4s, v3.4s
+	WORD $0x6e711c60 // bsl v0.16b, v3.16b, v17.16b
+	WORD $0x3d8005a0 // str q0, [x13, #16]
+	WORD $0x4e22e440 // fcmeq v0.4s, v2.4s, v2.4s
+	WORD $0x6e711c40 // bsl v0.16b, v2.16b, v17.16b
+	WORD $0x3caa6980 // str q0, [x12, x10]
+	WORD $0x17ffff7e // b 0xc4
 	WORD $0xd65f03c0 // ret
 	RET
 

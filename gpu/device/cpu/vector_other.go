@@ -49,8 +49,10 @@ func (o *call) scores(e, q, keys []float32, width int, scale float32) {
 
 func (o *call) gemmWeightsSIMD() bool { return false }
 
-func (o *call) rotatedKernelSIMD() (rotatedKernel, int, int) { return nil, 0, 0 }
+func (o *call) scaledKernelSIMD(kernel.Op) (scaledKernel, int, int) { return nil, 0, 0 }
 
 func (o *call) transposeBlockSIMD(_, _ []float32, _ int) bool { return false }
 
-func (o *call) rotateBlockSIMD(*panelBlock, []float32, int, []float32, bool) bool { return false }
+func (o *call) packBlockSIMD(*scaledOperand, panelBlock, []float32, int, []float32) bool {
+	return false
+}

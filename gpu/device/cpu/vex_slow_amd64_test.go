@@ -23,13 +23,14 @@ func TestVEXBytesEncodeTheInstructionInTheirComment(t *testing.T) {
 	for _, file := range assemblyFiles {
 		for _, line := range regexp.MustCompile(`LONG .*`).FindAllString(readFile(t, file), -1) {
 			var head uint32
-			var modRM, signed, unsigned, sum byte
-			const format = "LONG $%v; BYTE $%v // VPDPBUSD Y%d, Y%d, Y%d"
-			if _, err := fmt.Sscanf(line, format, &head, &modRM, &signed, &unsigned, &sum); err != nil {
+			var name string
+			var modRM, b, a, sum byte
+			const format = "LONG $%v; BYTE $%v // %s Y%d, Y%d, Y%d"
+			if _, err := fmt.Sscanf(line, format, &head, &modRM, &name, &b, &a, &sum); err != nil {
 				t.Fatalf("%s: %v", line, err)
 			}
 			code = append(binary.LittleEndian.AppendUint32(code, head), modRM)
-			want = append(want, fmt.Sprintf("{vex} vpdpbusd %%ymm%d,%%ymm%d,%%ymm%d", signed, unsigned, sum))
+			want = append(want, fmt.Sprintf("{vex} %s %%ymm%d,%%ymm%d,%%ymm%d", strings.ToLower(name), b, a, sum))
 		}
 	}
 	path := filepath.Join(t.TempDir(), "code")

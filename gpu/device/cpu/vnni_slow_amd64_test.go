@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// dotProductPattern matches a line with VPDPBUSD, which for the VEX form is a comment after its bytes.
-var dotProductPattern = regexp.MustCompile(`.*VPDPBUSD(\.BCST)? +(\S+), (\w+), (\w+)`)
+// dotProductPattern matches a line with VPDPBUSD or VPDPWSSD, which for the VEX form is a comment after its bytes.
+var dotProductPattern = regexp.MustCompile(`.*VPDP(?:BUSD|WSSD)(\.BCST)? +(\S+), (\w+), (\w+)`)
 
 // dotProductSubstitute has the effect of VPDPBUSD. It widens and multiplies the odd bytes and then the even ones, so
 // nothing saturates, and it restores its two temporary registers.
@@ -33,7 +33,14 @@ const dotProductSubstitute = `
 	VMOVUPS {frame}(SP), {a}
 	VMOVUPS ({frame}+64)(SP), {b}`
 
-// substituteVNNI replaces each VPDPBUSD by instructions of AVX2, or of AVX-512BW for 512-bit registers.
+// wordProductSubstitute has the effect of VPDPWSSD.
+const wordProductSubstitute = `
+	VMOVUPS {a}, {frame}(SP)
+	VPMADDWD {signed}, {unsigned}, {a}
+	VPADDD {a}, {sum}, {sum}
+	VMOVUPS {frame}(SP), {a}`
+
+// substituteVNNI replaces each dot product by instructions of AVX2, or of AVX-512BW for 512-bit registers.
 func (k *assemblyKernel) substituteVNNI() {
 	k.body = dotProductPattern.ReplaceAllStringFunc(k.body, func(line string) string {
 		m := dotProductPattern.FindStringSubmatch(line)
@@ -47,8 +54,9 @@ func (k *assemblyKernel) substituteVNNI() {
 				spare = append(spare, register)
 			}
 		}
+		substitute := pick(strings.Contains(line, "VPDPWSSD"), wordProductSubstitute, dotProductSubstitute)
 		return strings.NewReplacer("{signed}", operands[0], "{unsigned}", operands[1], "{sum}", operands[2],
-			"{a}", spare[0], "{b}", spare[1], "{load}", load, "{frame}", k.frame).Replace(dotProductSubstitute)
+			"{a}", spare[0], "{b}", spare[1], "{load}", load, "{frame}", k.frame).Replace(substitute)
 	})
 	const spillBytes = 2 * 64
 	size, _ := strconv.Atoi(k.frame) // kernelPattern admits only digits.

@@ -104,15 +104,14 @@ func joined(kernels map[string]string) string {
 // The assembler may fuse a multiplication and an addition that name no rounding mode, which would change results.
 func TestExactKernelsUseOnlyRoundedArithmetic(t *testing.T) {
 	kernels := modulesFor(t, ptx.Ampere)
-	loose := regexp.MustCompile(`\b(add|sub|mul|mad|div|rcp|sqrt)\.f32|\S*\.(ftz|approx|full)\b\S*|mma\S*\.f16`)
+	loose := regexp.MustCompile(`\b(add|sub|mul|mad|div|rcp|sqrt)\.f32|\S*\.(ftz|approx|full)\b\S*`)
 	for name, text := range kernels {
-		relaxed := name == "gemm_mma_f16" || strings.HasPrefix(name, "attention_flash")
-		if found := loose.FindString(text); (found != "") != relaxed {
+		if found := loose.FindString(text); found != "" {
 			t.Errorf("%s: found %q", name, found)
 		}
 	}
 	for _, name := range simt.FastNames() {
-		if kernels[name] == "" && name != simt.CuBLAS && name != simt.Graphs {
+		if kernels[name] == "" && name != simt.Graphs {
 			t.Errorf("the PTX has no kernel %s", name)
 		}
 	}

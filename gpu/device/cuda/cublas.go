@@ -1,82 +1,99 @@
 package cuda
 
 import (
-	"cmp"
+	"errors"
+	"fmt"
 	"math"
+	"time"
 	"unsafe"
 
 	"idlemesh/gpu/device/internal/dl"
-	"idlemesh/gpu/device/internal/simt"
+	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
 
-// A cuBLAS is the optional cuBLAS library, which is not part of the driver.
+// A cuBLAS runs dense Gemm commands with NVIDIA's library, which is not part of the driver. Its bits differ between
+// GPUs, so it is only the peer in benchmarks.
 type cuBLAS struct {
-	create, destroy, setStream, sgemmStridedBatched dl.Func
+	*Backend
+	create, destroy, setStream, sgemm dl.Func
 
-	handle uintptr // zero if cuBLAS is not in use
+	handle uintptr
 }
 
-// cuBLASAllocFailed is CUBLAS_STATUS_ALLOC_FAILED.
-const cuBLASAllocFailed = 3
-
-// openCuBLAS loads and initializes the named library, and reports whether it can be used.
-func (d *device) openCuBLAS(name string) bool {
-	c := &d.cuBLAS
-	library, err := dl.Open(name)
-	if err != nil || library.Require([]dl.Symbol{
-		{Name: "cublasCreate_v2", Func: &c.create},
-		{Name: "cublasDestroy_v2", Func: &c.destroy},
-		{Name: "cublasSetStream_v2", Func: &c.setStream},
-		{Name: "cublasSgemmStridedBatched", Func: &c.sgemmStridedBatched},
-	}) != nil {
-		return false
+// CuBLASRate returns the FLOP per second with which cuBLAS multiplies square matrices of type F32 or BF16. It returns
+// zero if the library is not installed, or the GPU lacks the type. The backend must have a buffer.
+func (b *Backend) CuBLASRate(t kernel.DType, side uint32) (uint64, error) {
+	c := cuBLAS{Backend: b}
+	if !c.load() {
+		return 0, nil
 	}
-	r := d.enter()
-	defer d.leave()
+	r := b.gpu.enter()
+	defer b.gpu.leave()
 	r.then(c.create, uintptr(unsafe.Pointer(&c.handle)))
-	r.then(c.setStream, c.handle, d.stream)
+	if r == success {
+		defer call(c.destroy, c.handle)
+	}
+	r.then(c.setStream, c.handle, b.gpu.stream)
 	if r != success {
-		c.close()
+		return 0, fmt.Errorf("start cuBLAS: status %d", r)
 	}
-	return r == success
+	gemm := kernel.Command{Op: kernel.Gemm, M: side, N: side, K: side}
+	gemm.A.Type, gemm.B.Type = t, t
+	_, took, err := selftest.NewCase("cuBLAS", selftest.Ordinary, gemm).Time(&c)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	return uint64(2 * math.Pow(float64(side), 3) / took.Seconds()), nil
 }
 
-// close destroys the handle, if there is one. The context must be current.
-func (c *cuBLAS) close() {
-	if c.handle != 0 {
-		call(c.destroy, c.handle)
+func (c *cuBLAS) load() bool {
+	for _, name := range c.cuBLASNames {
+		library, err := dl.Open(name)
+		if err == nil && library.Require([]dl.Symbol{
+			{Name: "cublasCreate_v2", Func: &c.create},
+			{Name: "cublasDestroy_v2", Func: &c.destroy},
+			{Name: "cublasSetStream_v2", Func: &c.setStream},
+			{Name: "cublasSgemmEx", Func: &c.sgemm},
+		}) == nil {
+			return true
+		}
 	}
-	c.handle = 0
+	return false
 }
 
-// gemm enqueues alpha·A·B + beta·Dst as Dstᵀ = Bᵀ·Aᵀ, because cuBLAS is column-major. The context must be current.
-func (c *cuBLAS) gemm(l *simt.Launch) result {
-	if c.handle == 0 {
-		return unknownError
+// TimeLaunches implements selftest.Timer for one command with square matrices.
+func (c *cuBLAS) TimeLaunches(cmds []kernel.Command, times int) (time.Duration, error) {
+	const real32F, real16BF = 0, 14             // These are values of cudaDataType.
+	const archMismatch, unsupportedType = 8, 15 // These are values of cublasStatus_t.
+	inputs, side := uintptr(real32F), uintptr(cmds[0].M)
+	if cmds[0].A.Type == kernel.BF16 {
+		inputs = real16BF
 	}
-	x := &l.Args
-	var transA, transB uintptr
-	lda, ldb := x.K, x.N
-	if x.Flags&uint32(kernel.TransA) != 0 {
-		transA, lda = 1, x.M
-	}
-	if x.Flags&uint32(kernel.TransB) != 0 {
-		transB, ldb = 1, x.K
-	}
-	p := &x.Params
-	alpha, beta := cmp.Or(p[kernel.GemmAlpha], math.Float32bits(1)), p[kernel.GemmBeta]
-	dstStride := uint64(x.Q[1])<<32 | uint64(x.Q[0])
-	switch call(c.sgemmStridedBatched, c.handle, transB, transA, uintptr(x.N), uintptr(x.M), uintptr(x.K),
-		uintptr(unsafe.Pointer(&alpha)),
-		uintptr(l.Addrs[2]), uintptr(cmp.Or(p[kernel.GemmLeadB], ldb)), uintptr(p[kernel.GemmBatchB]),
-		uintptr(l.Addrs[1]), uintptr(cmp.Or(p[kernel.GemmLeadA], lda)), uintptr(p[kernel.GemmBatchA]),
-		uintptr(unsafe.Pointer(&beta)),
-		uintptr(l.Addrs[0]), uintptr(cmp.Or(p[kernel.GemmLeadDst], x.N)), uintptr(dstStride), uintptr(max(x.L, 1))) {
-	case success:
+	alpha, beta := float32(1), float32(0)
+	var status result
+	c.mu.Lock()
+	at := c.addressesLocked(&cmds[0])
+	wait, err := c.timedLocked(func() result {
+		for range times {
+			status.then(c.sgemm, c.handle, 0, 0, side, side, side, uintptr(unsafe.Pointer(&alpha)),
+				uintptr(at[2]), inputs, side, uintptr(at[1]), inputs, side,
+				uintptr(unsafe.Pointer(&beta)), uintptr(at[0]), real32F, side)
+		}
 		return success
-	case cuBLASAllocFailed:
-		return outOfMemory
+	})
+	c.mu.Unlock()
+	if err != nil {
+		return 0, err
 	}
-	return unknownError
+	took, err := wait()
+	switch status {
+	case success:
+		return took, err
+	case archMismatch, unsupportedType:
+		return 0, errors.ErrUnsupported
+	}
+	return 0, fmt.Errorf("cuBLAS: status %d", status)
 }

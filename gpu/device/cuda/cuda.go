@@ -55,7 +55,7 @@ type Backend struct {
 	pooledBytes uint64              // total bytes in pool
 	scratch     buffer
 	local       localMemory
-	cuBLAS      []string // library names to try
+	cuBLASNames []string // libraries to try
 }
 
 // A buffer is a device address and a size. The zero value means no buffer.
@@ -68,7 +68,7 @@ func Open(number int) (*Backend, error) {
 }
 
 func open(library string, number int, cuBLAS ...string) (*Backend, error) {
-	b := &Backend{bufs: make([]buffer, 1), pool: map[uint64][]uint64{}, cuBLAS: cuBLAS}
+	b := &Backend{bufs: make([]buffer, 1), pool: map[uint64][]uint64{}, cuBLASNames: cuBLAS}
 	b.plan = simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile, FlatMemory: true}
 	b.tuner = simt.Tuner{Plan: &b.plan, Device: trialDevice{b}, Prepare: b.prepareFastPath}
 	b.own = offload.Runner{Memory: b, Compile: b.compileOwn, Compiler: &b.compiler, Enqueue: b.enqueueTable}
@@ -182,12 +182,11 @@ func (b *Backend) destroyContextLocked() {
 	b.gpu.end()
 	b.hasContext = false
 	b.local.reserved.Store(0)
-	b.tuner.Forget(simt.CuBLAS)
 }
 
 // closeIfIdle destroys the CUDA context if no buffers are allocated and all launches have been waited for.
 func (b *Backend) closeIfIdle() {
-	b.running.Lock() // The tuner must forget cuBLAS.
+	b.running.Lock()
 	defer b.running.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -227,7 +227,6 @@ type device struct {
 	handle          int32 // CUdevice
 	context, stream uintptr
 	stage           staging
-	cuBLAS          cuBLAS
 	oversubscribes  bool // see usesWDDM
 
 	spans struct {
@@ -268,7 +267,6 @@ func (d *device) end() {
 	}
 	d.enter()
 	defer d.leave()
-	d.cuBLAS.close()
 	d.graphs.clear()
 	if d.stage.memory != nil {
 		call(d.memFreeHost, uintptr(unsafe.Pointer(d.stage.memory)))

@@ -18,11 +18,11 @@ func (b *Backend) HasContext() bool {
 	return b.hasContext
 }
 
-// UseFastKernels enables or disables every fast path but cuBLAS without a trial, for commands of any size.
+// UseFastKernels enables or disables every fast path without a trial, for commands of any size.
 func (b *Backend) UseFastKernels(on bool) {
 	b.plan.Eager = on
 	for _, name := range simt.FastNames() {
-		b.tuner.Set(kernel.Choice{Name: name, Used: on && name != simt.CuBLAS})
+		b.tuner.Set(kernel.Choice{Name: name, Used: on})
 	}
 }
 

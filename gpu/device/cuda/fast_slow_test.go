@@ -27,8 +27,7 @@ func TestEveryFastKernelPassesItsTrial(t *testing.T) {
 		t.Fatalf("%d choices, %d reports, %v", len(choices), reported, err)
 	}
 	for _, c := range choices {
-		if c.Speedup > 1 && !c.Used || c.Speedup <= simt.MinSpeedup && c.Used ||
-			(c.Speedup == 0) != (c.Name == simt.CuBLAS) {
+		if c.Speedup > 1 && !c.Used || c.Speedup <= simt.MinSpeedup && c.Used || c.Speedup == 0 {
 			t.Errorf("%+v", c)
 		}
 	}
@@ -54,21 +53,15 @@ func TestAWrongFastKernelIsNotUsed(t *testing.T) {
 	}
 }
 
-// cuBLAS must agree with the built-in kernel, and only relaxed commands may reach it.
-//
-// Slow: PoCL compiles the GEMM kernels for the fake driver.
-func TestCuBLAS(t *testing.T) {
-	lib, own := driver(t), openGPU(t, healthyGPU)
-	gemm := func(op kernel.Op) *selftest.Case {
-		return selftest.NewCase("gemm", selftest.Ordinary, kernel.Command{Op: op, M: 9, N: 40, K: 70})
-	}
-	want, err := gemm(kernel.Gemm).Run(own)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, tc := range []struct{ library, reason string }{
-		{library(t, "libcublas"), ""}, {library(t, "libcublas", "-DWRONG"), "wrong"}, {"libnone.so", "not installed"},
-	} {
+// Slow: it loads the fake driver.
+func TestCuBLASRateIsZeroWithoutTheLibraryOrTheType(t *testing.T) {
+	lib, cuBLAS := driver(t), library(t, "libcublas")
+	openGPU(t, healthyGPU)
+	for _, tc := range []struct {
+		library     string
+		inputs      kernel.DType
+		isAvailable bool
+	}{{cuBLAS, kernel.F32, true}, {cuBLAS, kernel.BF16, false}, {"libnone.so", kernel.F32, false}} {
 		b, err := cuda.OpenLibrary(lib, healthyGPU, tc.library)
 		if err != nil {
 			t.Fatal(err)
@@ -77,19 +70,8 @@ func TestCuBLAS(t *testing.T) {
 		if _, err := b.Alloc(1); err != nil {
 			t.Fatal(err)
 		}
-		if c := b.Choose(simt.CuBLAS); !strings.Contains(c.Reason, tc.reason) || (c.Speedup > 0) != (tc.reason == "") {
-			t.Errorf("want the reason %q: %+v", tc.reason, c)
-		}
-		if tc.reason == "not installed" {
-			continue
-		}
-		b.Force(simt.CuBLAS)
-		if got, err := gemm(kernel.Gemm).Run(b); err != nil || selftest.Compare(got, want, 0) != nil {
-			t.Errorf("gemm is not exact: %v", err)
-		}
-		got, err := gemm(kernel.GemmFast).Run(b)
-		if err != nil || (selftest.Compare(got, want, 0x1p-16) == nil) != (tc.reason == "") {
-			t.Errorf("gemm_fast does not have the result of the library (%q): %v", tc.reason, err)
+		if rate, err := b.CuBLASRate(tc.inputs, 32); err != nil || (rate > 0) != tc.isAvailable {
+			t.Errorf("%+v: got %d, %v", tc, rate, err)
 		}
 	}
 }
@@ -150,11 +132,12 @@ func TestCommandsBeyondTheScratchMemoryKeepTheirBits(t *testing.T) {
 	b.UseFastKernels(false)
 	b.Force("attention_wide")
 	b.Force("attention_back_tiled")
-	bothOperands := selftest.Rotated(kernel.Q80, kernel.AddTo, 238, 384, kernel.MaxRotatedDepth-5)
+	bothOperands := selftest.Scaled(kernel.GemmRotated, kernel.Q80, kernel.AddTo, 238, 384, kernel.MaxRotatedDepth-5)
 	bothOperands.C = selftest.Present
 	long := selftest.SDPA{Sequences: 2, Tokens: 1200, Heads: 6, KVHeads: 2, Dim: 4, Rows: 1200, Flags: kernel.Causal}
 	for _, c := range []kernel.Command{
-		bothOperands, selftest.Rotated(kernel.F32, kernel.TransA|kernel.TransB, 238, 3, kernel.MaxRotatedDepth),
+		bothOperands, selftest.Scaled(kernel.GemmHalf, kernel.F32, kernel.TransB, 238, 3, kernel.MaxRotatedDepth/2),
+		selftest.Scaled(kernel.GemmRotated, kernel.F32, kernel.TransA|kernel.TransB, 238, 3, kernel.MaxRotatedDepth),
 		selftest.Attention(kernel.AttentionBack, 300, 2, 1, 16, 30_000), // The tokens of a head are divided.
 		selftest.Attention(kernel.AttentionBack, 1700, 6, 2, 16, 1701),  // Some parts have heads of both KV heads.
 		selftest.Attention(kernel.Attention, 2100, 4, 2, 16, 2101),

@@ -22,13 +22,13 @@ func casesFor(names ...string) []conformance.Case {
 	})
 }
 
-// The int8 matmuls have other instructions before Ampere. The reference is the plain kernels on PoCL.
+// The tensor cores have other instructions before Ampere. The reference is the plain kernels on PoCL.
 //
 // Slow: it interprets their conformance cases twice.
 func TestEachGenerationGivesThePortableBits(t *testing.T) {
 	reference := openGPU(t, healthyGPU)
 	reference.UseFastKernels(false)
-	integers := []string{"mma_rotated", "mma_i8", "mma_affine"}
+	integers := []string{"mma_rotated", "mma_half", "mma_sdpa", "mma_i8", "mma_affine"}
 	for _, format := range []string{"Q4_K", "Q6_K"} {
 		integers = append(integers, "mma_batch__"+format, "mma_prefill__"+format)
 	}
@@ -58,16 +58,16 @@ func TestFastAttentionKeepsItsBitsInGeneratedShapes(t *testing.T) {
 		s := selftest.SDPA{
 			Sequences: 1 + r.Uint32N(2), Tokens: 1 + r.Uint32N(2<<r.IntN(8)), KVHeads: 1 + r.Uint32N(2),
 			Dim: 4 + 4*r.Uint32N(1<<r.IntN(6)), Rows: 1 + r.Uint32N(2<<r.IntN(9)), Dropout: float32(r.IntN(2)) / 4,
-			Flags: uint16(r.IntN(2 * kernel.MaskByToken)),
+			Flags: uint16(r.IntN(2 * kernel.HalfScores)),
 		}
 		s.Heads = s.KVHeads * (1 + r.Uint32N(2))
 		if s.Flags&kernel.Masked == 0 {
-			s.Flags &= kernel.Causal
+			s.Flags &= kernel.Causal | kernel.HalfScores
 		}
 		shapes = append(shapes, s)
 	}
 	for _, s := range shapes {
-		if err := conformance.Compared("", selftest.Ordinary, 0, s.Commands()...).Run(b, reference); err != nil {
+		if err := conformance.Compared("", selftest.Ordinary, s.Commands()...).Run(b, reference); err != nil {
 			t.Errorf("%+v: %v", s, err)
 		}
 	}

@@ -88,9 +88,6 @@ func (c *graphCache) find(launches []simt.Launch) *graph {
 	const prime = 0x100000001b3
 	var key uint64
 	for i := range launches {
-		if launches[i].Function == 0 { // A call of cuBLAS is not a kernel node.
-			return nil
-		}
 		// The layers of a model have the same kernels, and differ in their weights, which are operand B.
 		key = bits.RotateLeft64((key^launches[i].Function)*prime^launches[i].Addrs[2], 29) * prime
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // An interpreter is the driver in testdata/interpreter. Unlike the fake driver, it executes the PTX that is shipped.
-type interpreter struct{ library, cuBLAS, log string }
+type interpreter struct{ library, log string }
 
 func newInterpreter(t *testing.T) interpreter { return newInterpreterFor(t, ptx.Ampere) }
 
@@ -28,20 +28,18 @@ func newInterpreterFor(t *testing.T, capability int) interpreter {
 		t.Skip("gcc is required to build the PTX interpreter")
 	}
 	dir := t.TempDir()
-	in := interpreter{filepath.Join(dir, "libcuda.so"), filepath.Join(dir, "libcublas.so"), filepath.Join(dir, "log")}
-	for library, source := range map[string]string{in.library: "interpreter/libcuda.c", in.cuBLAS: "libcublas.c"} {
-		out, err := exec.Command("gcc", "-shared", "-fPIC", "-O2", "-w", "-DINTERPRETER", `-DLOG="`+in.log+`"`,
-			fmt.Sprint("-DCAPABILITY=", capability), "-o", library, "testdata/"+source, "-lm").CombinedOutput()
-		if err != nil {
-			t.Fatalf("compile testdata/%s: %v\n%s", source, err, out)
-		}
+	in := interpreter{filepath.Join(dir, "libcuda.so"), filepath.Join(dir, "log")}
+	out, err := exec.Command("gcc", "-shared", "-fPIC", "-O2", "-w", `-DLOG="`+in.log+`"`,
+		fmt.Sprint("-DCAPABILITY=", capability), "-o", in.library, "testdata/interpreter/libcuda.c", "-lm").CombinedOutput()
+	if err != nil {
+		t.Fatalf("compile the interpreter: %v\n%s", err, out)
 	}
 	return in
 }
 
 func (in interpreter) open(t *testing.T) *cuda.Backend {
 	t.Helper()
-	b, err := cuda.OpenLibrary(in.library, 0, in.cuBLAS)
+	b, err := cuda.OpenLibrary(in.library, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

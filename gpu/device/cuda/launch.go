@@ -51,11 +51,8 @@ func (d *device) run(launches []simt.Launch, useGraphs bool) (r result) {
 	var l simt.Launch
 	params := arguments(&l)
 	for i := 0; i < len(launches) && r == success; i++ {
-		if l = launches[i]; l.Function == 0 {
-			r = d.cuBLAS.gemm(&l)
-		} else {
-			r = d.enqueue(l.Function, l.Groups, simt.LargeGroup, params[:])
-		}
+		l = launches[i]
+		r = d.enqueue(l.Function, l.Groups, simt.LargeGroup, params[:])
 	}
 	return r
 }

@@ -67,17 +67,11 @@ func (b *Backend) StoreChoices() error {
 	return errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, text, 0o600))
 }
 
-// prepareFastPath loads what the named fast path needs. cuBLAS is loaded only now, because it is slow to initialize.
+// prepareFastPath loads what the named fast path needs.
 func (b *Backend) prepareFastPath(name string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch name {
-	case simt.CuBLAS:
-		if !slices.ContainsFunc(b.cuBLAS, b.gpu.openCuBLAS) {
-			return errors.New("it is not installed")
-		}
-		return nil
-	case simt.Graphs:
+	if name == simt.Graphs {
 		if !b.gpu.graphs.supported {
 			return errors.New("the driver is older than CUDA 11.4")
 		}

@@ -46,7 +46,7 @@ func openDevice(t *testing.T, library ...string) *Backend {
 	}
 	b.plan.Fast, b.plan.Eager = map[string]bool{}, true
 	for _, name := range simt.FastNames() {
-		b.plan.Fast[name] = *fast && name != simt.CuBLAS
+		b.plan.Fast[name] = *fast
 	}
 	t.Logf("%s, %d threads per work-group", b.Hardware(), b.program.groupSize)
 	b.OnLost(func(err error) { t.Error(err) })

@@ -124,7 +124,7 @@ func TestEmulatedDoublesMatchTheCPU(t *testing.T) {
 func TestExpertsWithManyRowsMatchTheCPU(t *testing.T) {
 	reference := cpu.New(0)
 	defer reference.Close()
-	c := conformance.Compared("experts", selftest.Ordinary, 0, selftest.Experts(kernel.F32, 0, 1<<14+70, 3, 2))
+	c := conformance.Compared("experts", selftest.Ordinary, selftest.Experts(kernel.F32, 0, 1<<14+70, 3, 2))
 	if err := c.Run(openDevice(t), reference); err != nil {
 		t.Error(err)
 	}

@@ -30,6 +30,9 @@ func Has(d Device, op kernel.Op) bool {
 // Present asks Case.Add to create an operand that is optional.
 var Present = kernel.Operand{Buffer: math.MaxUint32}
 
+// sameAsA asks Case.Add to use operand A as operand B too.
+var sameAsA = kernel.Operand{Buffer: math.MaxUint32 - 1}
+
 // A Case is a command list and the initial contents of its operands.
 type Case struct {
 	Name    string
@@ -57,6 +60,9 @@ func NewCase(name string, v Values, cmds ...kernel.Command) *Case {
 func (c *Case) Add(cmd kernel.Command) kernel.Command {
 	sizes, types := cmd.Layout()
 	for i, o := range operands(&cmd) {
+		if *o == sameAsA {
+			*o = cmd.A
+		}
 		if sizes[i] == 0 || o.Buffer != 0 && o.Buffer != Present.Buffer {
 			continue
 		}

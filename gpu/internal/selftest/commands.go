@@ -78,7 +78,9 @@ func ExactCommands() []kernel.Command {
 		withSinks(PackedAttention(kernel.F16, 2, 4, 2, 32, 390)))
 	all = append(all, recurrentCommands()...)
 	all = append(all, expertCommands()...)
-	all = append(all, rotatedCommands()...)
+	all = append(all, scaledCommands(kernel.GemmRotated)...)
+	all = append(all, scaledCommands(kernel.GemmHalf)...)
+	all = append(all, gramMatrix())
 	all = append(all, sdpaCommands()...)
 	all = append(all, kernel.Command{Op: kernel.RMSNormBackData, M: 2, N: 70, B: Present},
 		kernel.Command{Op: kernel.Rotary, M: 2, N: 3, K: 2, L: 70})

@@ -31,8 +31,11 @@ func (s SDPA) Commands() []kernel.Command {
 
 // sdpaCommands returns the part of ExactCommands for SDPA and SDPABack.
 func sdpaCommands() []kernel.Command {
-	return SDPA{
+	s := SDPA{
 		Sequences: 1, Tokens: 19, Heads: 2, KVHeads: 1, Dim: 5, Rows: 21, Dropout: 0.25,
 		Flags: kernel.Causal | kernel.Masked | kernel.MaskByToken,
-	}.Commands()
+	}
+	half := s
+	half.Dim, half.Flags = 8, kernel.Causal|kernel.HalfScores
+	return append(s.Commands(), half.Commands()...)
 }

@@ -230,7 +230,7 @@ func (k GemmGGUF) Command() kernel.Command {
 //
 //	Dst = the result of gemm, with the sum in any order
 //
-// Operands, flags, Params and cost as in gemm. A GPU may use cuBLAS; a CPU runs gemm.
+// Operands, flags, Params and cost as in gemm. Every device runs gemm, but a node below level 10 may use cuBLAS.
 type GemmFast struct {
 	Dst            kernel.Operand // Dst
 	A              kernel.Operand // A
@@ -430,7 +430,7 @@ func (k Conv2DBackFilter) Command() kernel.Command {
 //
 //	Dst = the result of gemm_fast, for which A and B may be rounded to binary16
 //
-// A GPU may use fp16 tensor cores with binary32 sums; a CPU runs gemm. The result is unspecified if an element of A or B is not finite in binary16.
+// Every device runs gemm, but a node below level 10 may use fp16 tensor cores with binary32 sums. The result is unspecified if an element of A or B is not finite in binary16.
 type GemmF16 struct {
 	Dst            kernel.Operand // Dst
 	A              kernel.Operand // A
@@ -1459,7 +1459,7 @@ func (k AttentionPaged) Command() kernel.Command {
 //
 //	Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
 //
-// Operands, flags, Params and cost as in attention, or as in attention_paged if Params[5] is not 0. A GPU may use fp16 tensor cores and an online softmax; a CPU runs attention. The result is unspecified if a query, key or value is not finite in binary16.
+// Operands, flags, Params and cost as in attention, or as in attention_paged if Params[5] is not 0. Every device runs attention, but a node below level 10 may use fp16 tensor cores and an online softmax. The result is unspecified if a query, key or value is not finite in binary16.
 type AttentionF16 struct {
 	Dst       kernel.Operand // Dst
 	Queries   kernel.Operand // A
@@ -1647,6 +1647,8 @@ func (k AttentionSinks) Command() kernel.Command {
 //
 // For a token and each of its tile's rows: z = scale·(the sum of query·key as in gemm), plus the mask, or -Inf if the token does not see the row. With m the largest z, p is 0 if m is -Inf, NaN if m is +Inf or a z is NaN, and otherwise as in softmax. For token i of tile t and row r, u is uniform element (128·t + i)·R' + r of random, where R' is R rounded up to a multiple of 4. f = 1/(1 - rate) if u < 1 - rate, else 0. Dst = the sum of (p·f)·value as in gemm.
 //
+// Since version 9, the flag HalfScores (0x20) computes the sum of query·key as in gemm_half.
+//
 // Cost: 4·K + 24 FLOP for each token and row of the tiles, 40 more with dropout; the tiles' share of each operand once. For the FLOP, K counts as at least 16, and a tile's tokens as at least 32.
 type SDPA struct {
 	Dst            kernel.Operand // Dst
@@ -1669,6 +1671,7 @@ type SDPA struct {
 	MaskBySequence bool           // Flags
 	MaskByHead     bool           // Flags
 	MaskByToken    bool           // Flags
+	HalfScores     bool           // Flags
 }
 
 // Command encodes the kernel call.
@@ -1696,6 +1699,7 @@ func (k SDPA) Command() kernel.Command {
 	c.Flags |= flagIf(k.MaskBySequence, 0x4)
 	c.Flags |= flagIf(k.MaskByHead, 0x8)
 	c.Flags |= flagIf(k.MaskByToken, 0x10)
+	c.Flags |= flagIf(k.HalfScores, 0x20)
 	return c
 }
 
@@ -1703,7 +1707,7 @@ func (k SDPA) Command() kernel.Command {
 //
 //	Dst = the gradients of sdpa's queries, keys and values, concatenated; C[S,M,N,K] is the output gradient
 //
-// A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm.
+// A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm. With HalfScores, the sum of C·value is as in gemm_half.
 //
 // Each tile in ascending order adds to the gradients of its rows, so zero those first. It adds the sum over its tokens, as in gemm, of s·query for a key and of (p·f)·C for a value. The bits do not depend on how the tiles are divided among commands.
 //
@@ -1729,6 +1733,7 @@ type SDPABack struct {
 	MaskBySequence bool           // Flags
 	MaskByHead     bool           // Flags
 	MaskByToken    bool           // Flags
+	HalfScores     bool           // Flags
 	GradOut        kernel.Operand // C: the gradient of the output
 }
 
@@ -1757,6 +1762,7 @@ func (k SDPABack) Command() kernel.Command {
 	c.Flags |= flagIf(k.MaskBySequence, 0x4)
 	c.Flags |= flagIf(k.MaskByHead, 0x8)
 	c.Flags |= flagIf(k.MaskByToken, 0x10)
+	c.Flags |= flagIf(k.HalfScores, 0x20)
 	c.C = k.GradOut
 	return c
 }
@@ -2438,6 +2444,54 @@ type GemmRotated struct {
 // Command encodes the kernel call.
 func (k GemmRotated) Command() kernel.Command {
 	c := kernel.Command{Op: kernel.GemmRotated}
+	c.Dst = k.Dst
+	c.A = k.A
+	c.B = k.B
+	c.C = k.Bias
+	c.M = k.M
+	c.N = k.N
+	c.K = k.K
+	c.Flags |= flagIf(k.TransA, 0x1)
+	c.Flags |= flagIf(k.TransB, 0x2)
+	c.Params[0] = k.LeadA
+	c.Params[1] = k.LeadB
+	c.Params[2] = k.LeadDst
+	c.Flags |= flagIf(k.Accumulate, 0x4)
+	return c
+}
+
+// GemmHalf builds a command of the kernel gemm_half:
+//
+//	Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
+//
+// Operands, flags and Params as in gemm_rotated. K is at most 2^16.
+//
+// Each row of op(A) and each column of op(B) is padded with zeros to whole blocks. In a block, r is the power of two for which r·max(2^-100, every |v[i]|) is at least 2 and below 4. For j < 4, s[j] is a chain from +0 of the fused squares of r·v[j], r·v[j+4] and so on. n = sqrt((s[0] + s[1]) + (s[2] + s[3])).
+//
+// An integer is v[i]·((4080/max(n, 2^-10))·r), rounded to binary32, then to an integer and then to binary16, each with ties to even. The scale is (n/4080)/r. It is NaN if some v[i] is not finite.
+//
+// The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d, scale of A·scale of B, sum). Then C is added. Every partial sum of d is below 2^24, so binary32 holds it exactly. A product keeps its bits if it is divided along M or N, or along K between blocks.
+//
+// Cost: as in gemm_rotated, with 4·(M + N)·K bytes for the integers. Half of the FLOP count towards the limit of a list.
+type GemmHalf struct {
+	Dst        kernel.Operand // Dst
+	A          kernel.Operand // A
+	B          kernel.Operand // B
+	Bias       kernel.Operand // C: optional
+	M          uint32         // M: the rows of the result
+	N          uint32         // N: the columns of the result
+	K          uint32         // K: the length of each sum
+	TransA     bool           // Flags: A is stored K×M
+	TransB     bool           // Flags: B is stored N×K
+	LeadA      uint32         // Params[0]: the leading dimension in elements; 0 means dense
+	LeadB      uint32         // Params[1]: the leading dimension in elements; 0 means dense
+	LeadDst    uint32         // Params[2]: the leading dimension in elements; 0 means dense
+	Accumulate bool           // Flags
+}
+
+// Command encodes the kernel call.
+func (k GemmHalf) Command() kernel.Command {
+	c := kernel.Command{Op: kernel.GemmHalf}
 	c.Dst = k.Dst
 	c.A = k.A
 	c.B = k.B

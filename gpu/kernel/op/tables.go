@@ -350,6 +350,7 @@ var fieldNotes = []note{
 	{": causal_conv: ", "A is X,B is Weights,C is State,M is Tokens,N is Channels,K is Taps"},
 	{": delta_rule: ", "A is QKV,B is Decays,C is State,M is Tokens,N is Heads,K is HeadDim,L is KeyHeads,Params[0] is BetaIndex"},
 	{": gemm_rotated: ", "C is Bias,Params[0] is LeadA,Params[1] is LeadB,Params[2] is LeadDst"},
+	{": gemm_half: ", "C is Bias,Params[0] is LeadA,Params[1] is LeadB,Params[2] is LeadDst"},
 }
 
 var hints = []note{

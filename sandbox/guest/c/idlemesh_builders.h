@@ -1361,6 +1361,7 @@ typedef struct {
   _Bool mask_by_sequence; // Flags
   _Bool mask_by_head; // Flags
   _Bool mask_by_token; // Flags
+  _Bool half_scores; // Flags
 } mesh_sdpa_args;
 
 #define mesh_op_sdpa(...) mesh_sdpa_command((mesh_sdpa_args){__VA_ARGS__})
@@ -1388,6 +1389,7 @@ static inline mesh_command mesh_sdpa_command(mesh_sdpa_args k) {
   c.flags |= mesh__flag_if(k.mask_by_sequence, 0x4);
   c.flags |= mesh__flag_if(k.mask_by_head, 0x8);
   c.flags |= mesh__flag_if(k.mask_by_token, 0x10);
+  c.flags |= mesh__flag_if(k.half_scores, 0x20);
   return c;
 }
 
@@ -1413,6 +1415,7 @@ typedef struct {
   _Bool mask_by_sequence; // Flags
   _Bool mask_by_head; // Flags
   _Bool mask_by_token; // Flags
+  _Bool half_scores; // Flags
   mesh_operand grad_out; // C: the gradient of the output
 } mesh_sdpa_back_args;
 
@@ -1441,6 +1444,7 @@ static inline mesh_command mesh_sdpa_back_command(mesh_sdpa_back_args k) {
   c.flags |= mesh__flag_if(k.mask_by_sequence, 0x4);
   c.flags |= mesh__flag_if(k.mask_by_head, 0x8);
   c.flags |= mesh__flag_if(k.mask_by_token, 0x10);
+  c.flags |= mesh__flag_if(k.half_scores, 0x20);
   c.c = k.grad_out;
   return c;
 }
@@ -1996,6 +2000,42 @@ typedef struct {
 #define mesh_op_gemm_rotated(...) mesh_gemm_rotated_command((mesh_gemm_rotated_args){__VA_ARGS__})
 static inline mesh_command mesh_gemm_rotated_command(mesh_gemm_rotated_args k) {
   mesh_command c = {.op = MESH_GEMM_ROTATED};
+  c.dst = k.dst;
+  c.a = k.a;
+  c.b = k.b;
+  c.c = k.bias;
+  c.m = k.m;
+  c.n = k.n;
+  c.k = k.k;
+  c.flags |= mesh__flag_if(k.trans_a, 0x1);
+  c.flags |= mesh__flag_if(k.trans_b, 0x2);
+  c.params[0] = k.lead_a;
+  c.params[1] = k.lead_b;
+  c.params[2] = k.lead_dst;
+  c.flags |= mesh__flag_if(k.accumulate, 0x4);
+  return c;
+}
+
+// Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
+typedef struct {
+  mesh_operand dst; // Dst
+  mesh_operand a; // A
+  mesh_operand b; // B
+  mesh_operand bias; // C: optional
+  uint32_t m; // M: the rows of the result
+  uint32_t n; // N: the columns of the result
+  uint32_t k; // K: the length of each sum
+  _Bool trans_a; // Flags: A is stored K×M
+  _Bool trans_b; // Flags: B is stored N×K
+  uint32_t lead_a; // Params[0]: the leading dimension in elements; 0 means dense
+  uint32_t lead_b; // Params[1]: the leading dimension in elements; 0 means dense
+  uint32_t lead_dst; // Params[2]: the leading dimension in elements; 0 means dense
+  _Bool accumulate; // Flags
+} mesh_gemm_half_args;
+
+#define mesh_op_gemm_half(...) mesh_gemm_half_command((mesh_gemm_half_args){__VA_ARGS__})
+static inline mesh_command mesh_gemm_half_command(mesh_gemm_half_args k) {
+  mesh_command c = {.op = MESH_GEMM_HALF};
   c.dst = k.dst;
   c.a = k.a;
   c.b = k.b;

@@ -153,6 +153,7 @@ static const mesh__note mesh__field_notes[] = {
   {": causal_conv: ", "A is x,B is weights,C is state,M is tokens,N is channels,K is taps"},
   {": delta_rule: ", "A is qkv,B is decays,C is state,M is tokens,N is heads,K is head_dim,L is key_heads,Params[0] is beta_index"},
   {": gemm_rotated: ", "C is bias,Params[0] is lead_a,Params[1] is lead_b,Params[2] is lead_dst"},
+  {": gemm_half: ", "C is bias,Params[0] is lead_a,Params[1] is lead_b,Params[2] is lead_dst"},
   {0, 0},
 };
 

@@ -10,12 +10,15 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// submitInVersion submits cmds to the run's device. A kernel or a type that is newer than the run's version of the
-// table is refused exactly as by a node that lacks it, so that a module cannot behave differently on nodes of two
+// submitInVersion submits cmds to the run's device. A kernel, a type or a flag that is newer than the run's version of
+// the table is refused exactly as by a node that lacks it, so that a module cannot behave differently on nodes of two
 // releases.
 func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 	i := indexOfOp(cmds, func(op kernel.Op) bool { return !r.spec.Kernels.Has(op) })
-	if j := indexOfNewerType(cmds, r.spec.Kernels); j >= 0 && (i < 0 || j < i) {
+	if j := indexOfNewerFeature(cmds, r.spec.Kernels); j >= 0 && (i < 0 || j < i) {
+		if hasNewerFlag(&cmds[j], r.spec.Kernels) {
+			return refuseNewerFlag(r.life.acc.Submit, cmds, j)
+		}
 		return refuseNewerType(r.life.acc.Submit, r.spec.Kernels, cmds, j)
 	}
 	if i < 0 || kernel.Find(cmds[i].Op) == nil {
@@ -32,14 +35,33 @@ func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 	return ev, err
 }
 
-// indexOfNewerType returns the index of the first command whose weights have a type that v lacks, or -1.
-func indexOfNewerType(cmds []kernel.Command, v kernel.Version) int {
-	for i := 0; i < len(cmds) && !v.HasType(kernel.MXFP4); i++ {
-		if !v.HasType(cmds[i].A.Type) || !v.HasType(cmds[i].B.Type) {
+// indexOfNewerFeature returns the index of the first command with a type of weights or a flag that v lacks, or -1.
+func indexOfNewerFeature(cmds []kernel.Command, v kernel.Version) int {
+	for i := range cmds {
+		if c := &cmds[i]; !v.HasType(c.A.Type) || !v.HasType(c.B.Type) || hasNewerFlag(c, v) {
 			return i
 		}
 	}
 	return -1
+}
+
+func hasNewerFlag(c *kernel.Command, v kernel.Version) bool {
+	return (c.Op == kernel.SDPA || c.Op == kernel.SDPABack) && c.Flags&kernel.HalfScores != 0 && !v.Has(kernel.GemmHalf)
+}
+
+// refuseNewerFlag has the device refuse command i for a flag that no version has. The error names the original flags.
+func refuseNewerFlag(
+	submit func([]kernel.Command) (kernel.Event, error), cmds []kernel.Command, i int,
+) (kernel.Event, error) {
+	const older, unknown = kernel.HalfScores - 1, 1 << 15
+	refused := func(flags uint16) string { return fmt.Sprintf("unknown flags %#x", flags&^older) }
+	original := cmds[i].Flags
+	cmds[i].Flags = original&older | unknown
+	ev, err := submit(cmds)
+	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("command %d:", i)) {
+		err = errors.New(strings.Replace(err.Error(), refused(unknown), refused(original), 1))
+	}
+	return ev, err
 }
 
 // refuseNewerType has the device refuse command i, in which it first replaces the newer type with one that no

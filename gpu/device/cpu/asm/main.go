@@ -67,7 +67,7 @@ func main() {
 	uniform()
 	wideUniform()
 	affineKernels()
-	rotatedKernels()
+	scaledKernels()
 	fusedMultiplyAdd()
 	updateState(16, YMM)
 	updateState(32, YMM)

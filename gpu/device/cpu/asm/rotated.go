@@ -9,68 +9,11 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// These are the size of a panelBlock of package cpu and the places of its fields, in bytes.
-const blockBytes, scalesAt, offsetsAt = 1152, 1024, 1088
+// These are the places of the scales and the offsets in a panelBlock of gemm_rotated, and its size, in bytes.
+const scalesAt, offsetsAt, rotatedBlockBytes = 1024, 1088, 1152
 
 // sumBias is the constant of that name in package cpu.
 const sumBias = 0x1.8p23
-
-// A simdWidth emits the instructions that differ between AVX2 and AVX-512.
-type simdWidth struct {
-	bytes  int
-	vector func() reg.VecVirtual
-	name   string // of the function, which makes the names of its constants unique
-}
-
-func (w simdWidth) isWide() bool { return w.bytes == 64 }
-
-// all returns the address of a vector that repeats some words.
-func (w simdWidth) all(name string, words ...uint32) Mem {
-	m := GLOBL(name+"_"+w.name, RODATA|NOPTR)
-	for i := range w.bytes / 4 {
-		DATA(4*i, U32(words[i%len(words)]))
-	}
-	return m
-}
-
-func (w simdWidth) load(m Mem) reg.VecVirtual {
-	v := w.vector()
-	VMOVUPS(m, v)
-	return v
-}
-
-func (w simdWidth) zero() reg.VecVirtual {
-	v := w.vector()
-	VXORPS(v, v, v)
-	return v
-}
-
-// replaceIf sets the elements of v to those of other where the comparison of x with y holds.
-func (w simdWidth) replaceIf(comparison uint64, x reg.VecVirtual, y, other Op, v reg.VecVirtual) {
-	if w.isWide() {
-		k := K()
-		VCMPPS(Imm(comparison), y, x, k)
-		VMOVUPS(other, k, v)
-		return
-	}
-	mask := YMM()
-	VCMPPS(Imm(comparison), y, x, mask)
-	VBLENDVPS(mask, other, v, v)
-}
-
-// These are predicates of VCMPPS.
-const unordered, notLess = 3, 5
-
-// rotatedKernels emits the kernels of gemm_rotated.
-func rotatedKernels() {
-	rotateLines(simdWidth{32, YMM, "rotate8Lines"})
-	rotateLines(simdWidth{64, ZMM, "rotate16Lines"})
-	rotatedTile(simdWidth{32, YMM, "rotated4x16"}, 4, false)
-	rotatedTile(simdWidth{32, YMM, "rotatedAVXVNNI4x16"}, 4, true)
-	rotatedTile(simdWidth{64, ZMM, "rotated8x32"}, 8, false)
-	rotatedTile(simdWidth{64, ZMM, "rotatedVNNI8x32"}, 8, true)
-	expandKernels()
-}
 
 // hadamard8 emits three stages of the Walsh-Hadamard transform across eight vectors.
 func (w simdWidth) hadamard8(v *[8]reg.VecVirtual) {
@@ -176,156 +119,33 @@ func (w simdWidth) quantizeRotated(element func(int) Mem, block reg.Register, is
 	VMOVUPS(sums, Mem{Base: block, Disp: offsetsAt})
 }
 
-// rotatedTile emits a microkernel for some rows and two vectors of columns. The registers hold the integer sums of one
-// block, and the stack holds the float32 sums.
-func rotatedTile(w simdWidth, rows int, vnni bool) {
-	TEXT(w.name, 0, "func(blocks int, a, b *uint32, dst *float32, stride int, bias *float32, addTo int)")
-	Pragma("noescape")
-	Doc(w.name + " is a rotatedKernel.")
-	blocks, a, stride, sums := word("blocks"), word("a"), inBytes("stride"), GP64()
-	b := [2]reg.Register{word("b"), GP64()}
-	if w.isWide() {
-		IMUL3Q(U32(blockBytes), blocks, b[1])
-		ADDQ(b[0], b[1])
-	} else {
-		LEAQ(at(b[0], 8), b[1])
-	}
-	LEAQ(AllocLocal((2*rows+1)*w.bytes).Offset(w.bytes-1), sums)
-	ANDQ(I32(int32(-w.bytes)), sums)
-	sum := func(i, j int) Mem { return Mem{Base: sums, Disp: (2*i + j) * w.bytes} }
-	eachResult := func(do func(i, j int, inDst Mem)) {
-		dst := word("dst")
-		for i := range rows {
-			do(i, 0, at(dst, 0))
-			do(i, 1, at(dst, w.bytes/4))
-			ADDQ(stride, dst)
-		}
-	}
-
-	addTo := word("addTo")
-	TESTQ(addTo, addTo)
-	JZ(LabelRef("fresh"))
-	eachResult(func(i, j int, inDst Mem) { VMOVUPS(w.load(inDst), sum(i, j)) })
-	JMP(LabelRef("block"))
-	Label("fresh")
-	zero := w.zero()
-	eachResult(func(i, j int, inDst Mem) {
-		VMOVUPS(zero, sum(i, j))
-		PREFETCHT1(inDst.Offset(w.bytes - 4)) // The final stores would otherwise wait for memory.
-	})
-
-	Label("block")
-	w.addBlock(rows, vnni, a, b, sum)
-	for _, p := range []reg.Register{a, b[0], b[1]} {
-		ADDQ(U32(blockBytes-scalesAt), p)
-	}
-	DECQ(blocks)
-	JNZ(LabelRef("block"))
-
-	// Adding -0 changes no number.
-	bias, noBias, nan := word("bias"), GP64(), w.load(w.all("nan", 0x7fc00000))
-	minusZero := GLOBL("noBias_"+w.name, RODATA|NOPTR)
-	for i := range w.bytes / 2 {
-		DATA(4*i, U32(1<<31))
-	}
-	LEAQ(minusZero, noBias)
-	TESTQ(bias, bias)
-	CMOVQEQ(noBias, bias)
-	biases := []reg.VecVirtual{w.load(at(bias, 0)), w.load(at(bias, w.bytes/4))}
-	eachResult(func(i, j int, inDst Mem) {
-		v := w.vector()
-		VADDPS(sum(i, j), biases[j], v)
-		w.replaceIf(unordered, v, v, nan, v)
-		VMOVUPS(v, inDst)
-	})
-	finish()
-}
-
-// addBlock emits the products of one block. VPMADDUBSW cannot saturate, because the magnitudes of two adjacent integers
-// of B add up to at most 128.
-func (w simdWidth) addBlock(rows int, vnni bool, a reg.Register, b [2]reg.Register, sum func(i, j int) Mem) {
-	const wordsPerPass = 4 // The unrolled loop must fit in the cache of decoded instructions.
-	ones, acc := w.load(w.all("ones", 0x00010001)), make([][2]reg.VecVirtual, rows)
-	for i := range 2 * rows {
-		acc[i/2][i%2] = w.load(Mem{Base: b[i%2], Disp: offsetsAt})
-	}
-	left := GP64()
-	MOVQ(U32(16/wordsPerPass), left)
-	Label("words")
-	for word := range wordsPerPass {
-		at := 64 * word
-		PREFETCHT0(Mem{Base: b[0], Disp: at + blockBytes})
-		if w.isWide() {
-			PREFETCHT0(Mem{Base: b[1], Disp: at + blockBytes})
-		}
-		PREFETCHT0(Mem{Base: a, Disp: at + blockBytes})
-		columns := []reg.VecVirtual{w.load(Mem{Base: b[0], Disp: at}), w.load(Mem{Base: b[1], Disp: at})}
-		for i := range acc {
-			x := w.vector()
-			VPBROADCASTD(Mem{Base: a, Disp: at + 4*i}, x)
-			for j, d := range acc[i] {
-				if vnni {
-					VPDPBUSD(columns[j], x, d)
-					continue
-				}
-				product := w.vector()
-				VPMADDUBSW(columns[j], x, product)
-				VPMADDWD(ones, product, product)
-				VPADDD(product, d, d)
+// rotatedArithmetic multiplies bytes. VPMADDUBSW cannot saturate, because the magnitudes of two adjacent integers of B
+// add up to at most 128.
+func (w simdWidth) rotatedArithmetic(vnni bool) blockArithmetic {
+	var ones reg.VecVirtual
+	return blockArithmetic{
+		scalesAt: scalesAt, blockBytes: rotatedBlockBytes,
+		prepare: func() { ones = w.load(w.all("ones", 0x00010001)) },
+		initial: func(b reg.Register) reg.VecVirtual { return w.load(Mem{Base: b, Disp: offsetsAt}) },
+		multiply: func(a, b, d reg.VecVirtual) {
+			if vnni {
+				VPDPBUSD(b, a, d)
+				return
 			}
-		}
-	}
-	for _, p := range []reg.Register{a, b[0], b[1]} {
-		ADDQ(U32(64*wordsPerPass), p)
-	}
-	DECQ(left)
-	JNZ(LabelRef("words"))
-
-	// The pointers are now at the scales.
-	ofColumns := []reg.VecVirtual{w.load(at(b[0], 0)), w.load(at(b[1], 0))}
-	for i := range acc {
-		scale, offset := w.vector(), w.vector()
-		VBROADCASTSS(at(a, i), scale)
-		VBROADCASTSS(at(a, i).Offset(offsetsAt-scalesAt), offset)
-		for j, d := range acc[i] {
-			VFMADD213PS(offset, scale, d)
-			VFMADD213PS(sum(i, j), ofColumns[j], d)
-			VMOVUPS(d, sum(i, j))
-		}
-	}
-}
-
-// expandKernels emits the conversions of weights to float32.
-func expandKernels() {
-	for _, format := range []string{"Q80", "BF16", "F16"} {
-		function("expand"+format, "func(n int, dst *float32, b *byte)")
-		Doc(fmt.Sprintf("expand%s converts n weights, a multiple of 32, to float32.", format))
-		n, dst, b, scale, size := word("n"), word("dst"), word("b"), YMM(), 64
-		Label("loop")
-		if format == "Q80" {
-			VPBROADCASTW(at(b, 0), scale.AsX())
-			VCVTPH2PS(scale.AsX(), scale)
-			size = 34
-		}
-		for i := range 4 {
-			v := YMM()
-			switch format {
-			case "Q80":
-				VPMOVSXBD(Mem{Base: b, Disp: 2 + 8*i}, v)
-				VCVTDQ2PS(v, v)
-				VMULPS(scale, v, v)
-			case "BF16":
-				VPMOVZXWD(at(b, 4*i), v)
-				VPSLLD(Imm(16), v, v)
-			default:
-				VCVTPH2PS(at(b, 4*i), v)
+			product := w.vector()
+			VPMADDUBSW(b, a, product)
+			VPMADDWD(ones, product, product)
+			VPADDD(product, d, d)
+		},
+		addRow: func(ofRow Mem, ofColumns, row [2]reg.VecVirtual, sums [2]Mem) {
+			scale, offset := w.vector(), w.vector()
+			VBROADCASTSS(ofRow, scale)
+			VBROADCASTSS(ofRow.Offset(offsetsAt-scalesAt), offset)
+			for j, d := range row {
+				VFMADD213PS(offset, scale, d)
+				VFMADD213PS(sums[j], ofColumns[j], d)
+				VMOVUPS(d, sums[j])
 			}
-			VMOVUPS(v, at(dst, 8*i))
-		}
-		ADDQ(U32(size), b)
-		ADDQ(U32(128), dst)
-		SUBQ(Imm(32), n)
-		JNZ(LabelRef("loop"))
-		finish()
+		},
 	}
 }

@@ -210,8 +210,7 @@ result cuModuleGetFunction(function **f, void *module, const char *name) {
     int kind;
   } kinds[] = {{"gemm_gguf_chain", SLOW}, {"gemm_gguf_lanes", SLOW}, {"attention", SLOW}, {"gemm", GEMM},
                {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW},
-               {"gemm_gguf_tiled", SLOW}, {"gemm_mma_f16", HALF},    {"attention_flash__64", HALF},
-               {"attention_back", GEMM},  {"sdpa_sums", GEMM}};
+               {"gemm_gguf_tiled", SLOW}, {"attention_back", GEMM},  {"sdpa_sums", GEMM}, {"mma_half", HALF}};
   *f = calloc(1, sizeof **f);
   strncpy((*f)->name, name, sizeof(*f)->name);
   for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)
@@ -261,7 +260,7 @@ static void execute(const launch *l) {
   static unsigned seed = 1;
   unit.Kernels++;
   log_launch(l);
-  clock_us += loses_trial(l) ? 2000 : l->f->kind == HALF ? KERNEL_US / 2 : cache_is_cold ? COLD_US : KERNEL_US;
+  clock_us += loses_trial(l) ? 2000 : cache_is_cold ? COLD_US : KERNEL_US;
   if (l->x.first_wave || l->x.slice) return; // The first part of a split launch has done the work of all.
   switch (l->f->kind) {
   case SLOW: unit.SlowKernels++; break;

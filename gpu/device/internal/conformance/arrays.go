@@ -20,13 +20,13 @@ func Arrays() (all []Case) {
 	const programs = 400
 	for seed := range uint64(programs) {
 		c := RandomMap(seed)
-		all = append(all, Compared(fmt.Sprint(selftest.Describe(c), "/", seed), selftest.Wild, 0, c))
+		all = append(all, Compared(fmt.Sprint(selftest.Describe(c), "/", seed), selftest.Wild, c))
 	}
 	for _, c := range slices.Concat(axisCommands(), productCommands(), transformCommands(), factorCommands()) {
-		all = append(all, Compared(selftest.Describe(c)+"/ordinary", selftest.Ordinary, 0, c))
+		all = append(all, Compared(selftest.Describe(c)+"/ordinary", selftest.Ordinary, c))
 		if size, _ := c.Layout(); size[1] < 8<<10 {
-			all = append(all, Compared(selftest.Describe(c)+"/wild", selftest.Wild, 0, c),
-				Compared(selftest.Describe(c)+"/zeros", selftest.Zeros, 0, c))
+			all = append(all, Compared(selftest.Describe(c)+"/wild", selftest.Wild, c),
+				Compared(selftest.Describe(c)+"/zeros", selftest.Zeros, c))
 		}
 	}
 	return all

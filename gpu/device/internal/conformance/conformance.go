@@ -29,18 +29,18 @@ type Case struct {
 // Run runs the case on d, and frees its buffers. The cases of Reference do not use the reference device.
 func (c Case) Run(d, reference Device) error { return c.run(d, reference) }
 
-// Compared returns a case that compares the results of cmds with those of the reference device, within a tolerance as
-// in selftest.Compare. It generates its inputs only when it runs.
-func Compared(name string, v selftest.Values, tolerance float64, cmds ...kernel.Command) Case {
+// Compared returns a case that compares the results of cmds with those of the reference device. It generates its
+// inputs only when it runs.
+func Compared(name string, v selftest.Values, cmds ...kernel.Command) Case {
 	return Case{Name: name, Commands: cmds, run: func(d, reference Device) error {
-		return compareDevices(selftest.NewCase(name, v, cmds...), d, reference, tolerance)
+		return compareDevices(selftest.NewCase(name, v, cmds...), d, reference)
 	}}
 }
 
 // withAllValues returns an exact case of the command for each kind of input values.
 func withAllValues(c kernel.Command) (all []Case) {
 	for v, values := range []string{"ordinary", "tiny", "zeros", "special"} {
-		all = append(all, Compared(selftest.Describe(c)+"/"+values, selftest.Values(v), 0, c))
+		all = append(all, Compared(selftest.Describe(c)+"/"+values, selftest.Values(v), c))
 	}
 	return all
 }
@@ -49,15 +49,14 @@ func withAllValues(c kernel.Command) (all []Case) {
 func lists(cases []*selftest.Case) (all []Case) {
 	for _, c := range cases {
 		all = append(all, Case{Name: c.Name, Commands: c.Commands(), run: func(d, reference Device) error {
-			return compareDevices(c, d, reference, 0)
+			return compareDevices(c, d, reference)
 		}})
 	}
 	return all
 }
 
-// compareDevices runs a case on d and on the reference device. The error wraps ErrWrong if the results differ by more
-// than the tolerance.
-func compareDevices(c *selftest.Case, d, reference Device, tolerance float64) error {
+// compareDevices runs a case on d and on the reference device. The error wraps ErrWrong if the results differ.
+func compareDevices(c *selftest.Case, d, reference Device) error {
 	want, err := c.Run(reference)
 	if err != nil {
 		return fmt.Errorf("reference: %w", err)
@@ -66,7 +65,7 @@ func compareDevices(c *selftest.Case, d, reference Device, tolerance float64) er
 	if err != nil {
 		return err
 	}
-	if err := selftest.Compare(got, want, tolerance); err != nil {
+	if err := selftest.Compare(got, want, 0); err != nil {
 		return fmt.Errorf("%w: %w", ErrWrong, err)
 	}
 	return nil

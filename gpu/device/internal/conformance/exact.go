@@ -9,24 +9,23 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Exact returns cases that require the reference device's bits of the exact kernels, and results close to them of the
-// relaxed kernels. The sizes cross the edges of every tile.
+// Exact returns cases that require the reference device's bits. The sizes cross the edges of every tile.
 func Exact() (all []Case) {
-	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention),
-		packedCommands(), backwardCommands(), quadCommands(),
-		[]kernel.Command{selftest.Attention(kernel.Attention, 66, 1, 1, 16, 70)}) {
+	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(), packedCommands(), backwardCommands(),
+		quadCommands(), []kernel.Command{selftest.Attention(kernel.Attention, 66, 1, 1, 16, 70)}) {
 		all = append(all, withAllValues(c)...)
 	}
-	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands(),
+	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(),
+		scaledCommands(kernel.GemmRotated), scaledCommands(kernel.GemmHalf),
 		integerCommands(), thinCommands(), wideCommands(), sdpaCommands(), largeQuadCommands()) {
-		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
-	}
-	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
-		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0x1p-8, c))
+		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, c))
 	}
 	all = append(all, Arrays()...)
-	layers := []*selftest.Case{layer(1), layer(7), rotatedLayers(), rotatedResults()}
-	layers = append(layers, adaptedLayers()...)
+	layers := []*selftest.Case{layer(1), layer(7)}
+	for _, op := range []kernel.Op{kernel.GemmRotated, kernel.GemmHalf} {
+		layers = append(layers, scaledLayers(op), scaledResults(op))
+		layers = append(layers, adaptedLayers(op)...)
+	}
 	return append(all, lists(append(layers, batchCases()...))...)
 }
 
@@ -46,8 +45,9 @@ func weightCommands() (all []kernel.Command) {
 	return all
 }
 
-// tiledCommands returns commands of the given GEMM and attention kernels whose sizes cross the edges of their tiles.
-func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
+// tiledCommands returns commands of GEMM and attention whose sizes cross the edges of their tiles.
+func tiledCommands() (all []kernel.Command) {
+	const gemm, attention = kernel.Gemm, kernel.Attention
 	for flags := range uint16(4) {
 		all = append(all, kernel.Command{Op: gemm, Flags: flags, M: 131, N: 130, K: 35 + 360*uint32(flags&1)})
 	}
@@ -60,7 +60,7 @@ func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
 		c := selftest.Attention(attention, s[0], s[1], s[2], s[3], s[4])
 		c.Params[kernel.AttentionWindow] = s[5]
 		c.Params[kernel.AttentionPages] = s[6]
-		if s[6] != 0 && attention == kernel.Attention {
+		if s[6] != 0 {
 			c.Op = kernel.AttentionPaged
 		}
 		all = append(all, c)

@@ -43,22 +43,25 @@ func largeQuadCommands() (all []kernel.Command) {
 	all = append(all, scaled(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: 36, N: 40, K: 391, L: 2}))
 	return slices.Concat(all,
 		selftest.SDPA{Sequences: 1, Tokens: 3, Heads: 1, KVHeads: 1, Dim: 132, Rows: 130, Dropout: 0.5}.Commands(),
+		selftest.SDPA{
+			Sequences: 1, Tokens: 67, Heads: 1, KVHeads: 1, Dim: 68, Rows: 131, Flags: kernel.HalfScores,
+		}.Commands(),
 		selftest.SDPA{Sequences: 1, Tokens: 5, Heads: 1, KVHeads: 1, Dim: 4, Rows: 790, Dropout: 0.1}.Commands(),
 		selftest.SDPA{
 			Sequences: 2, Tokens: 130, Heads: 2, KVHeads: 1, Dim: 4, Rows: 130, Flags: kernel.Causal | fullMask, Skipped: 1,
 		}.Commands())
 }
 
-// adaptedLayers returns command lists in which a backend can fuse a LoRA adapter's matmul into the int8 matmul after
-// it.
-func adaptedLayers() (all []*selftest.Case) {
+// adaptedLayers returns command lists in which a backend can fuse a LoRA adapter's matmul into the block-scaled
+// matmul after it.
+func adaptedLayers(op kernel.Op) (all []*selftest.Case) {
 	const rows, columns = 131, 134
 	for _, values := range []selftest.Values{selftest.Ordinary, selftest.Zeros} {
-		c := selftest.NewCase(fmt.Sprint("adapted layers,", values), values)
+		c := selftest.NewCase(fmt.Sprint(kernel.Find(op).Name, " adapted layers,", values), values)
 		plain := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: rows, N: columns, K: 16}
 		adding := scaled(kernel.Command{Op: kernel.Gemm, M: rows, N: columns, K: 3})
 		adding.C = kernel.Operand{}
-		product := selftest.Rotated(kernel.F32, kernel.TransB|kernel.AddTo, rows, columns, 70)
+		product := selftest.Scaled(op, kernel.F32, kernel.TransB|kernel.AddTo, rows, columns, 70)
 		for _, adapter := range []kernel.Command{plain, adding} {
 			product.Dst = c.Add(adapter).Dst
 			product.A = c.Add(product).A

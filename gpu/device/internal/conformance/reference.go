@@ -16,7 +16,8 @@ import (
 func Reference() (cases []Case) {
 	all := slices.Concat(gemmCases(), rows(), elements(), sequences(), samplingCases(), memory(),
 		quantizedCases(), affineCases(), weights(), packedCases(), expertCases(), expressions(), unfoldings(),
-		sinkCases(), recurrentCases(), rotatedCases(), sdpaCases(), rotaryCases(),
+		sinkCases(), recurrentCases(), scaledCases(kernel.GemmRotated), scaledCases(kernel.GemmHalf),
+		sdpaCases(), rotaryCases(),
 		functions(), broadcasts(), reductions(), layouts(), images(), winograds(), norms(), training(), optimizers())
 	for _, tr := range append(all, relaxed(all)...) {
 		cases = append(cases, Case{
@@ -27,29 +28,17 @@ func Reference() (cases []Case) {
 	return cases
 }
 
-// relaxed repeats some cases of the exact kernels for those that approximate them. The kernels that round to binary16
-// have a tolerance of 2^-9.
+// relaxed repeats some cases of the exact kernels with the relaxed ones, which every backend runs as those.
 func relaxed(exact []testCase) (all []testCase) {
-	for i, tr := range exact {
-		finite := !slices.ContainsFunc(tr.want, func(a approx) bool { return !(math.Abs(a.v)+a.size < 1e4) })
-		if i%4 != 0 || tr.want == nil || !finite {
-			continue
-		}
-		switch tr.c.Op {
-		case kernel.Gemm:
-			tr.c.Op = kernel.GemmFast
+	forms := map[kernel.Op][]kernel.Op{
+		kernel.Gemm: {kernel.GemmFast, kernel.GemmF16}, kernel.Attention: {kernel.AttentionF16},
+		kernel.AttentionPaged: {kernel.AttentionF16},
+	}
+	for i := 0; i < len(exact); i += 4 {
+		tr := exact[i]
+		for _, tr.c.Op = range forms[tr.c.Op] {
 			all = append(all, tr)
-			tr.c.Op = kernel.GemmF16
-		case kernel.Attention, kernel.AttentionPaged:
-			tr.c.Op = kernel.AttentionF16
-		default:
-			continue
 		}
-		tr.want = slices.Clone(tr.want)
-		for j := range tr.want {
-			tr.want[j].size *= 0x1p-9 / tolerance
-		}
-		all = append(all, tr)
 	}
 	return all
 }

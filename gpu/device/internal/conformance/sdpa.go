@@ -18,6 +18,7 @@ func sdpaCases() (all []testCase) {
 		{Sequences: 1, Tokens: 5, Heads: 4, KVHeads: 2, Dim: 3, Rows: 3, Flags: masked | kernel.MaskByHead | causal},
 		{Sequences: 2, Tokens: 3, Heads: 1, KVHeads: 1, Dim: 9, Rows: 16, Flags: masked | kernel.MaskByToken},
 		{Sequences: 1, Tokens: 131, Heads: 1, KVHeads: 1, Dim: 2, Rows: 133, Flags: causal},
+		{Sequences: 1, Tokens: 3, Heads: 2, KVHeads: 1, Dim: 66, Rows: 5, Flags: kernel.HalfScores},
 	} {
 		all = append(all, sdpaPair(s)...)
 	}
@@ -30,6 +31,7 @@ func sdpaCommands() []kernel.Command {
 	const fullMask = kernel.Masked | kernel.MaskBySequence | kernel.MaskByHead | kernel.MaskByToken
 	return slices.Concat(
 		selftest.SDPA{Sequences: 1, Tokens: 3, Heads: 1, KVHeads: 1, Dim: 67, Rows: 390, Dropout: 0.5}.Commands(),
+		selftest.SDPA{Sequences: 2, Tokens: 3, Heads: 2, KVHeads: 1, Dim: 67, Rows: 9, Flags: kernel.HalfScores}.Commands(),
 		selftest.SDPA{
 			Sequences: 2, Tokens: 130, Heads: 4, KVHeads: 2, Dim: 3, Rows: 130, Flags: kernel.Causal | fullMask, Skipped: 3,
 		}.Commands())
@@ -81,6 +83,14 @@ func sdpaPair(s selftest.SDPA) []testCase {
 	}
 }
 
+// factors returns the first head of v as a sum over that head sees it.
+func (r *sdpaReference) factors(v []float64) []float64 {
+	if r.Flags&kernel.HalfScores == 0 {
+		return v[:r.Dim]
+	}
+	return rounded(kernel.GemmHalf, int(r.Dim), false, func(i int) float64 { return v[i] })
+}
+
 // attend adds the terms of the query at one position, which sees a key for each element of its mask.
 func (r *sdpaReference) attend(query, firstKey int, mask []float64) {
 	dim, stride, values := int(r.Dim), int(r.KVHeads*r.Dim), len(r.kv)/2
@@ -89,11 +99,12 @@ func (r *sdpaReference) attend(query, firstKey int, mask []float64) {
 	}
 	weights, gradWeights := make([]float64, len(mask)), make([]approx, len(mask))
 	var total float64
+	q, gradOut := r.factors(r.q[query:]), r.factors(r.gradOut[query:])
 	for row, score := range mask {
-		for d := range dim {
-			key, grad := firstKey+row*stride+d, r.gradOut[query+d]
-			score += r.scale * r.q[query+d] * r.kv[key]
-			addTerm(&gradWeights[row], approx{grad, math.Abs(grad)}, r.kv[values+key])
+		key, value := r.factors(r.kv[firstKey+row*stride:]), r.factors(r.kv[values+firstKey+row*stride:])
+		for d, grad := range gradOut {
+			score += r.scale * q[d] * key[d]
+			addTerm(&gradWeights[row], approx{grad, math.Abs(grad)}, value[d])
 		}
 		weights[row] = math.Exp(score)
 		total += weights[row]

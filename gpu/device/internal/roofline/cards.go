@@ -18,6 +18,7 @@ func Cards() []Card {
 		{"RTX 3090", 86, 82, 1.70e9, 936e9, 6 << 20},
 		{"RTX 4090", 89, 128, 2.52e9, 1008e9, 72 << 20},
 		{"RTX 5090", 120, 170, 2.41e9, 1792e9, 96 << 20},
+		{"A100-SXM4-80GB", 80, 108, 1.41e9, 2039e9, 40 << 20},
 	}
 }
 
@@ -41,12 +42,19 @@ type smLimits struct {
 	sharedBytes int
 	reserved    int // bytes of shared memory that the driver takes for each work-group
 	rates       pipes
+	halfCost    float64 // of a binary16 multiply-add with a float32 sum, in those of int8
 }
 
 func (c Card) sm() smLimits {
-	const turing = 75
-	if c.Capability == turing {
-		return smLimits{4, 64 << 10, 0, pipes{issue: 4, float: 2, logic: 2, special: 0.5, loadStore: 0.5, tensor: 1024}}
+	const t4, a100 = 75, 80
+	switch c.Capability {
+	case t4:
+		return smLimits{4, 64 << 10, 0, pipes{issue: 4, float: 2, logic: 2, special: 0.5, loadStore: 0.5, tensor: 1024}, 2}
+	case a100:
+		rates := pipes{issue: 4, float: 2, logic: 2, special: 0.5, loadStore: 1, tensor: 2048}
+		return smLimits{8, 164 << 10, 1 << 10, rates, 2}
 	}
-	return smLimits{6, 100 << 10, 1 << 10, pipes{issue: 4, float: 4, logic: 2, special: 0.5, loadStore: 1, tensor: 1024}}
+	// GeForce cards run binary16 at half speed if the sums are float32.
+	rates := pipes{issue: 4, float: 4, logic: 2, special: 0.5, loadStore: 1, tensor: 1024}
+	return smLimits{6, 100 << 10, 1 << 10, rates, 4}
 }

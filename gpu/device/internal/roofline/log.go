@@ -80,7 +80,7 @@ func readLaunch(in io.Reader) (l Launch, err error) {
 	return l, nil
 }
 
-// Plan returns the launches with which a GPU that uses every exact fast kernel runs a list of commands.
+// Plan returns the launches with which a GPU that uses every fast kernel runs a list of commands.
 func Plan(cmds []kernel.Command) ([]Launch, error) {
 	var names []string
 	p := simt.Plan{GroupSize: simt.LargeGroup, FlatMemory: true, Fast: map[string]bool{}}
@@ -89,7 +89,7 @@ func Plan(cmds []kernel.Command) ([]Launch, error) {
 		return uint64(len(names)), nil
 	}
 	for _, name := range simt.FastNames() {
-		p.Fast[name] = name != simt.CuBLAS
+		p.Fast[name] = true
 	}
 	p.AddList(cmds, func(c *kernel.Command) (addrs [4]uint64) {
 		for i, o := range [...]kernel.Operand{c.Dst, c.A, c.B, c.C} {

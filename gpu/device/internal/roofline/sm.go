@@ -34,7 +34,7 @@ func (p *program) group(sm smLimits, counted *profile) group {
 	ofThread := (p.Registers + registerUnit - 1) / registerUnit * registerUnit
 	resident := min(sm.groups, registers/(threads*ofThread), sm.sharedBytes/max(1, p.SharedBytes+sm.reserved))
 	g := group{imbalance: counted.Imbalance, resident: float64(resident)}
-	for pipe, amount := range p.demand(counted) {
+	for pipe, amount := range p.demand(sm, counted) {
 		g.busy = max(g.busy, amount/sm.rates[pipe])
 	}
 	g.warm = p.timeAlone(counted, g.busy, l2Latency)
@@ -43,8 +43,7 @@ func (p *program) group(sm smLimits, counted *profile) group {
 }
 
 // demand returns the load that one work-group puts on each pipe of an SM, given the execution counts of its lines.
-func (p *program) demand(counted *profile) (d pipes) {
-	const halfCost = 4 // A binary16 multiply-add with a float32 sum costs as much as four of int8.
+func (p *program) demand(sm smLimits, counted *profile) (d pipes) {
 	isCounted := map[int]bool{}
 	for i, n := range p.counts(func(line int) float64 { return counted.Lines[line].Executions }) {
 		in := p.Code[i]
@@ -62,7 +61,7 @@ func (p *program) demand(counted *profile) (d pipes) {
 		case "IMMA":
 			d[tensor] += n * in.MultiplyAdds()
 		case "HMMA":
-			d[tensor] += n * in.MultiplyAdds() * halfCost
+			d[tensor] += n * in.MultiplyAdds() * sm.halfCost
 		}
 		// The assembler merges adjacent accesses into one wide instruction, so only the line that kept an instruction
 		// is counted. A wavefront serves 64 bits for each lane, so a 128-bit access takes at least two.

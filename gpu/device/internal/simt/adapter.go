@@ -7,17 +7,17 @@ import (
 )
 
 // A LoRA adapter adds a low-rank matmul to the matmul with a frozen matrix. This file fuses the two commands, so that
-// the int8 matmul kernel, mma_rotated, adds the adapter's term as it writes its own result.
+// the fast kernel of a block-scaled matmul adds the adapter's term as it writes its own result.
 
 // readsDst must match READS_DST in kernels/fast_adapters.cl.
 const readsDst = 32
 
 // maxAdapterBytes limits an adapter's packed operands, so that the scratch memory still has room for one tile of the
-// int8 matmul's own longest rows.
+// matmul's own longest rows.
 const maxAdapterBytes = 4 << 20
 
-// adapterBytes returns the scratch memory that mma_rotated needs to fuse the previous command into the current one, or
-// zero if it cannot. The previous command must be a gemm_shallow, to whose whole result the current one adds.
+// adapterBytes returns the scratch memory that a fast kernel needs to fuse the previous command into the current one,
+// or zero if it cannot. The previous command must be a gemm_shallow, to whose whole result the current one adds.
 func (p *Plan) adapterBytes() uint64 {
 	c, last := &p.c, &p.last
 	if p.fast == "" || c.Flags&kernel.AddTo == 0 || last.Op != kernel.Gemm || p.lastFast != gemmShallow {
@@ -33,7 +33,7 @@ func (p *Plan) adapterBytes() uint64 {
 }
 
 // packAdapter makes the last launch pack its operands at 16·at bytes into scratch memory, instead of multiplying them.
-// It returns the argument by which mma_rotated finds them.
+// It returns the argument by which the fast kernel finds them.
 func (p *Plan) packAdapter(at uint64) uint32 {
 	argument := uint32(at)*2*readsDst + p.last.K
 	if math.Float32frombits(p.last.Params[kernel.GemmBeta]) != 0 {

@@ -7,7 +7,6 @@ const (
 	maxTiledHead  = 256
 	bundleQueries = 8
 	scoreRows     = 64
-	flashQueries  = kernel.FlashQueries
 )
 
 // sharedHeads must match SHARED in packed_kv.cl.
@@ -44,8 +43,6 @@ func (p *Plan) attention() {
 		p.attentionTiled()
 	case attentionWide:
 		p.attentionWide()
-	default:
-		p.run(p.fast, ceilDiv(heads/uint64(c.L), flashQueries)*uint64(c.L))
 	}
 }
 

@@ -32,7 +32,7 @@ func planWith(
 	t *testing.T, flat bool, cmds []kernel.Command, add func(*Plan),
 ) (names []string, _ []Launch, table []byte) {
 	t.Helper()
-	all := []string{CuBLAS}
+	all := []string{""} // A kernel's handle is not zero.
 	p := Plan{GroupSize: LargeGroup, FlatMemory: flat, Fast: map[string]bool{}}
 	p.Function = func(name string) (uint64, error) {
 		if !slices.Contains(all, name) {

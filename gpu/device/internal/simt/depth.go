@@ -53,7 +53,7 @@ func (p *Plan) elementDepth(name string) (depth, bool) {
 	m, n, k := uint64(c.M), uint64(c.N), uint64(c.K)
 	switch name {
 	case "pairwise", "fill", "copy", "cast", "swiglu", "swiglu_back", "batchnorm", "clip_norm", "sgd", "adamw", "get_rows",
-		"kv_append", "gemm_end":
+		"kv_append":
 		return depth{fixed: 4}, true
 	case "unary", "unary_back", "binary", "transpose", "im2col", "rotary":
 		return depth{fixed: 8}, true
@@ -95,14 +95,16 @@ func (p *Plan) matmulDepth(name string) (depth, bool) {
 		return inPasses(1, rounds*(min(k, chainLength)+chains/8)), true
 	case gemmShallow:
 		return unsliced(min(uint64(p.c.M), shallowRows) / 2), true
-	case "gemm_tiled", gemmPipelined, gemmHalves, CuBLAS:
+	case "gemm_tiled", gemmPipelined:
 		return unsliced(k), true
 	case gemmThin:
 		return unsliced(ceilDiv(k, thinChains*chainLength) * (chainLength/2 + thinChains)), true
-	case "rotate_floats", "rotate_weights":
+	case "pack_floats", "pack_weights":
 		return unsliced(kernel.RotatedBlock / 2), true
 	case "gemm_rotated", mmaRotated, mmaI8, mmaAffine:
 		return unsliced(setupSteps + k/4), true
+	case "gemm_half", mmaHalf:
+		return unsliced(setupSteps + k/2), true
 	case "gemm_gguf_back":
 		return inPasses(1, k), true
 	case "gemm_experts_sort":
@@ -200,8 +202,6 @@ func (p *Plan) attentionDepth(name string) (depth, bool) {
 	case "attention_tiled_result":
 		chains := uint64(q[5])
 		return unsliced(chains), true
-	case "attention_flash":
-		return unsliced(visibleRows(c)/2 + flashQueries), true
 	case "attention_packed":
 		return unsliced((k/2 + 48) * LargeGroup / size), true
 	case "attention_packed_merge":

@@ -1,32 +1,29 @@
 package simt
 
 import (
-	"math"
 	"strings"
 
 	"idlemesh/gpu/kernel"
 )
 
-// These are the names of the fast paths that have no variants. CuBLAS and Graphs are not kernels, but a Tuner chooses
-// them in the same way.
+// These are the names of the fast paths that have no variants. Graphs is not a kernel, but a Tuner chooses it in the
+// same way.
 const (
-	CuBLAS = "cublas"
 	Graphs = "cuda_graphs"
 
-	gemmHalves         = "gemm_mma_f16"
 	gemmThin           = "gemm_thin"
 	gemmShallow        = "gemm_shallow"
 	gemmPipelined      = "gemm_pipelined"
 	sdpaTiled          = "sdpa_tiled"
 	expressionQuads    = "expression_quads"
 	mmaRotated         = "mma_rotated"
+	mmaHalf            = "mma_half"
+	mmaSDPA            = "mma_sdpa"
 	mmaI8              = "mma_i8"
 	mmaAffine          = "mma_affine"
 	attentionBackTiled = "attention_back_tiled"
 	attentionTiled     = "attention_tiled"
 	attentionWide      = "attention_wide"
-	flash64            = "attention_flash__64"
-	flash128           = "attention_flash__128"
 )
 
 // A family holds the names of a fast kernel's variants, indexed by the type of operand B.
@@ -67,7 +64,7 @@ const leastUnbatched = 1 << 18
 const mostInQuads = 1 << 28
 
 // candidates returns the fast kernels that can run c, the most promising first. Unused places are empty.
-func candidates(c *kernel.Command, eager bool) (names [4]string) {
+func candidates(c *kernel.Command, eager bool) (names [2]string) {
 	switch c.BaseOp() {
 	case kernel.Gemm:
 		return gemmCandidates(c, eager)
@@ -84,6 +81,9 @@ func candidates(c *kernel.Command, eager bool) (names [4]string) {
 	case kernel.SDPA, kernel.SDPABack:
 		if c.K%4 == 0 && c.Params[kernel.SDPARows] <= heldScores*LargeGroup && allAligned(c) {
 			names[0] = sdpaTiled
+			if c.Flags&kernel.HalfScores != 0 {
+				names[0] = mmaSDPA
+			}
 		}
 	case kernel.Expression:
 		elements := uint64(c.M) * uint64(c.N) * uint64(c.K) * uint64(c.L)
@@ -92,6 +92,8 @@ func candidates(c *kernel.Command, eager bool) (names [4]string) {
 		}
 	case kernel.GemmRotated:
 		names[0] = mmaRotated
+	case kernel.GemmHalf:
+		names[0] = mmaHalf
 	case kernel.GemmAffine:
 		names[0] = mmaAffine
 	case kernel.GemmI8:
@@ -126,32 +128,23 @@ func allAligned(c *kernel.Command) bool {
 
 // gemmCandidates returns the fast kernels that could run a GEMM, in order of preference. Unused positions are empty. If
 // eager is set, it includes those for which the GEMM is too small to gain.
-func gemmCandidates(c *kernel.Command, eager bool) (names [4]string) {
+func gemmCandidates(c *kernel.Command, eager bool) (names [2]string) {
 	if c.A.Type != kernel.F32 {
 		return names
-	}
-	if c.Relaxed() && c.B.Type == kernel.F32 && c.M > 8 {
-		if c.Op == kernel.GemmF16 {
-			names[0] = gemmHalves
-		}
-		leadA, leadB, leadDst := c.Params[kernel.GemmLeadA], c.Params[kernel.GemmLeadB], c.Params[kernel.GemmLeadDst]
-		if max(c.M, c.N, c.K, c.L, leadA, leadB, leadDst) <= math.MaxInt32 {
-			names[1] = CuBLAS
-		}
 	}
 	isLarge := eager || fillsGPU(c)
 	isLinear := c.B.Type == kernel.F32 && c.Flags&^(kernel.TransA|kernel.TransB) == 0 // It has no activation.
 	switch {
 	case isThin(c):
-		names[2] = gemmThin
+		names[0] = gemmThin
 		return names
 	case isLinear && c.K <= shallowTerms && (eager || c.N >= LargeGroup):
-		names[2] = gemmShallow
+		names[0] = gemmShallow
 	case isLinear && isLarge && readsQuads(c) && writesQuads(c):
-		names[2] = gemmPipelined
+		names[0] = gemmPipelined
 	}
 	if isLarge {
-		names[3] = gemmTiled[c.B.Type]
+		names[1] = gemmTiled[c.B.Type]
 	}
 	return names
 }
@@ -214,25 +207,14 @@ func groupedCandidate(c *kernel.Command) string {
 
 // attentionCandidates returns the fast kernels that could run an attention command, in order of preference. Unused
 // positions are empty. If eager is set, it includes those for which the command is too small to gain.
-func attentionCandidates(c *kernel.Command, eager bool) (names [4]string) {
+func attentionCandidates(c *kernel.Command, eager bool) (names [2]string) {
 	if c.K%16 != 0 || c.K > maxTiledHead || !aligned(&c.A) || !aligned(&c.B) ||
 		c.BaseOp() == kernel.Attention && !aligned(&c.C) {
 		return names
 	}
-	// The flash kernels do not split the rows, so they need many queries. They have no soft cap.
-	queries := uint64(c.M) * uint64(c.N/c.L)
-	capped := c.Params[kernel.AttentionSoftCap] != 0
-	if c.Relaxed() && !capped && (eager || queries >= flashQueries/2) && queries <= math.MaxInt32 {
-		switch c.K {
-		case 64:
-			names[0] = flash64
-		case 128:
-			names[0] = flash128
-		}
-	}
 	if isWide(c, eager) {
-		names[1] = attentionWide
+		names[0] = attentionWide
 	}
-	names[2] = attentionTiled
+	names[1] = attentionTiled
 	return names
 }

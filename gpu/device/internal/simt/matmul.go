@@ -22,11 +22,6 @@ func (p *Plan) gemm() {
 	c := &p.c
 	m, n, l := uint64(c.M), uint64(c.N), max(1, uint64(c.L))
 	switch {
-	case p.fast == CuBLAS:
-		stride := c.BatchStride()
-		p.next.Function, p.next.Groups, p.next.Args.Q = 0, 1, [6]uint32{uint32(stride), uint32(stride >> 32)}
-		p.push(depth{})
-		p.threads("gemm_end", m*n*l)
 	case p.fast == gemmShallow:
 		p.run(p.fast, l*ceilDiv(m, shallowRows)*ceilDiv(n, LargeGroup))
 	case p.fast == gemmThin:

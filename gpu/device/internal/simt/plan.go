@@ -25,7 +25,7 @@ type Args struct {
 	FirstWave, Slices, Slice, Saved uint32
 }
 
-// A Launch is one kernel launch, or a cuBLAS call if Function is 0.
+// A Launch is one kernel launch.
 type Launch struct {
 	Function uint64
 	Groups   uint64
@@ -134,8 +134,8 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.run(name, m*ceilDiv(n, uint64(p.GroupSize/8)))
 	case kernel.GemmAffine, kernel.GemmI8:
 		p.gemmIntegers(name)
-	case kernel.GemmRotated:
-		p.gemmRotated()
+	case kernel.GemmRotated, kernel.GemmHalf:
+		p.gemmScaled(name)
 	case kernel.GemmGGUF, kernel.GemmGrouped:
 		p.gemmWeights()
 	case kernel.GemmGGUFBack:

@@ -76,7 +76,11 @@ func (p *Plan) sdpaPart(first, tiles uint64) {
 	ofTokens := tiles * patches(tokens, uint64(c.K))
 	ofKeys := sdpaGradients(c, first, tiles) * patches(rows, uint64(c.K))
 	q := [...]uint32{uint32(first), uint32(tiles), uint32(rows), uint32(ofTokens)}
-	p.run("sdpa_scores", sdpaMatrices(c)*tiles*patches(rows, tokens), q[:]...)
+	scores := "sdpa_scores"
+	if c.Flags&kernel.HalfScores != 0 {
+		scores = "sdpa_half_scores"
+	}
+	p.run(scores, sdpaMatrices(c)*tiles*patches(rows, tokens), q[:]...)
 	p.run("sdpa_softmax", tiles*ceilDiv(tokens, uint64(p.GroupSize/lanes)), q[:]...)
 	p.run("sdpa_sums", ofTokens+ofKeys, q[:]...)
 }
@@ -100,7 +104,7 @@ func (p *Plan) sdpaTiledPart(first, tiles uint64) {
 	ofKeys := sdpaGradients(c, first, tiles) * ceilDiv(rows, wideTile) * across
 	threadsOfToken := max(lanes, groupColumns(uint32(ceilDiv(rows, heldScores)), LargeGroup))
 	q := [...]uint32{uint32(first), uint32(tiles), uint32(rows), uint32(ofKeys), threadsOfToken}
-	p.run(sdpaTiled, sdpaMatrices(c)*tiles*ceilDiv(rows, wideTile), q[:]...)
+	p.run(p.fast, sdpaMatrices(c)*tiles*ceilDiv(rows, wideTile), q[:]...)
 	p.run(softmax, tiles*ceilDiv(tokens, uint64(LargeGroup/threadsOfToken)), q[:]...)
 	p.run(sums, ofKeys+tiles*chains*across, q[:]...)
 	if chains > 1 {
@@ -117,7 +121,7 @@ func (p *Plan) sdpaDepth(name string) (depth, bool) {
 		return unsliced(2*heldScores + rows/128), true
 	case "sdpa_tiled_result":
 		return unsliced(rows / chainLength), true
-	case "sdpa_scores", sdpaTiled:
+	case "sdpa_scores", "sdpa_half_scores", sdpaTiled, mmaSDPA:
 		return unsliced(uint64(c.K)), true
 	case "sdpa_softmax":
 		return unsliced(setupSteps + rows/2), true

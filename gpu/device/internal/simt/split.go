@@ -44,15 +44,8 @@ func (p *Plan) slices(d depth) uint64 {
 	return ceilDiv(d.sliced, limit-min(d.fixed, limit/2))
 }
 
-// isShort reports whether the launches of a fast path can stay within the limit. No fast kernel has slices, and a call
-// of cuBLAS cannot be split at all.
-func (p *Plan) isShort(fast string) bool {
-	steps := p.depthOf(fast).fixed
-	if fast == CuBLAS {
-		steps *= ceilDiv(wideTiles(&p.c), p.waveGroups())
-	}
-	return steps <= p.stepLimit()
-}
+// isShort reports whether the launches of a fast path can stay within the limit. No fast kernel has slices.
+func (p *Plan) isShort(fast string) bool { return p.depthOf(fast).fixed <= p.stepLimit() }
 
 // split replaces each launch that would exceed the limit by several, which compute the same bits. A wide grid is cut
 // between waves. If a single wave is too long, its loops are cut into slices.

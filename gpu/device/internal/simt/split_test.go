@@ -36,7 +36,7 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 			{B: typed(kernel.F16), Flags: kernel.Lanes}, {B: typed(kernel.F16), Flags: kernel.Chain}}
 	case kernel.GemmGGUFBack, kernel.GemmGrouped:
 		variants[0].B = typed(kernel.Q80)
-	case kernel.GemmRotated:
+	case kernel.GemmRotated, kernel.GemmHalf:
 		variants = []kernel.Command{{}, {Flags: kernel.TransA}, {B: typed(kernel.Q80)},
 			{B: typed(kernel.Q80), Flags: kernel.TransB}}
 	case kernel.GemmExperts:
@@ -171,8 +171,8 @@ func TestOnlyLongLaunchesAreSplit(t *testing.T) {
 	}{
 		"prefill": {selftest.Linear(kernel.Q4K, 0, 512, 14336, 4096),
 			[]string{"gemm_gguf_quantize", "mma_prefill__Q4_K"}},
-		"a large matmul": {kernel.Command{Op: kernel.GemmFast, M: 2048, N: 4096, K: 4096},
-			[]string{CuBLAS, "gemm_end"}},
+		"a large matmul": {kernel.Command{Op: kernel.GemmHalf, M: 2048, N: 4096, K: 2048},
+			[]string{"pack_floats", "pack_floats", mmaHalf}},
 		"the gradient of 128 experts": {
 			kernel.Command{Op: kernel.GemmExperts, M: 16384, N: 2048, K: 768, L: 128, B: kernel.Operand{Type: kernel.Q4K}},
 			[]string{"gemm_experts_sort", "gemm_experts", "gemm_experts"}},

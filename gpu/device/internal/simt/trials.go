@@ -9,10 +9,9 @@ import (
 
 // A trial holds the commands with which a Tuner judges one fast kernel.
 type trial struct {
-	name      string
-	check     []kernel.Command // small commands whose sizes are not multiples of any tile
-	timed     kernel.Command   // a command of the size that real models have
-	tolerance float64          // relative to the largest result; zero requires the same bits
+	name  string
+	check []kernel.Command // small commands whose sizes are not multiples of any tile
+	timed kernel.Command   // a command of the size that real models have
 }
 
 // trials lists every fast kernel. One that stands in for another comes after it.
@@ -21,17 +20,13 @@ func trials() (all []trial) {
 		all = append(all, weightTrials(t)...)
 	}
 	all = append(all,
-		gemmTrial(gemmTiled[kernel.F32], kernel.Gemm, 0),
+		gemmTrial(gemmTiled[kernel.F32]),
 		linearTrial(gemmPipelined, 404, kernel.Command{Op: kernel.Gemm, M: 1536, N: 1536, K: 1536}),
 		linearTrial(gemmShallow, 9, kernel.Command{Op: kernel.Gemm, M: 2048, N: 4096, K: 16}),
-		gemmTrial(CuBLAS, kernel.GemmFast, 0x1p-16),
-		gemmTrial(gemmHalves, kernel.GemmF16, 0x1p-8),
-		attentionTrial(attentionTiled, kernel.Attention, 80, 1, 0),
-		attentionTrial(flash64, kernel.AttentionF16, 64, 256, 0x1p-7),
-		attentionTrial(flash128, kernel.AttentionF16, 128, 256, 0x1p-7))
+		attentionTrial())
 	all = append(all, trainingTrials()...)
 	all = append(all, integerTrials()...)
-	all = append(all, sdpaTrial(), expressionTrial())
+	all = append(all, sdpaTrial(sdpaTiled, 0), sdpaTrial(mmaSDPA, kernel.HalfScores), expressionTrial())
 	// Graphs save the time to launch kernels, so many small ones are timed.
 	norm := kernel.Command{Op: kernel.RMSNorm, M: 1, N: 100}
 	graphs := trial{name: Graphs}
@@ -73,7 +68,7 @@ func trainingTrials() []trial {
 		timed: selftest.Attention(kernel.AttentionBack, 512, 8, 2, 128, 512)}}
 }
 
-// integerTrials returns the trials of the fast kernels that multiply int8 matrices on tensor cores.
+// integerTrials returns the trials of the fast kernels that multiply integers on tensor cores.
 func integerTrials() []trial {
 	one := func(name string, c kernel.Command) trial {
 		check, timed := c, c
@@ -83,18 +78,19 @@ func integerTrials() []trial {
 	}
 	return []trial{
 		one(mmaRotated, kernel.Command{Op: kernel.GemmRotated, Flags: kernel.TransB | kernel.AddTo, C: selftest.Present}),
+		one(mmaHalf, kernel.Command{Op: kernel.GemmHalf, Flags: kernel.TransB | kernel.AddTo, C: selftest.Present}),
 		one(mmaI8, kernel.Command{Op: kernel.GemmI8}), one(mmaAffine, kernel.Command{Op: kernel.GemmAffine}),
 	}
 }
 
 // gemmTrial returns the trial of a fast GEMM kernel. It checks batches with transposed and strided operands, a bias and
 // ReLU, and times a large square product.
-func gemmTrial(name string, op kernel.Op, tolerance float64) trial {
+func gemmTrial(name string) trial {
 	const ld, stride = 420, 420 * 420
-	t := trial{name: name, tolerance: tolerance, timed: kernel.Command{Op: op, M: 1536, N: 1536, K: 1536}}
+	t := trial{name: name, timed: kernel.Command{Op: kernel.Gemm, M: 1536, N: 1536, K: 1536}}
 	for _, flags := range []uint16{kernel.TransA, kernel.TransB | kernel.FlagReLU} {
 		t.check = append(t.check, kernel.Command{
-			Op: op, Flags: flags, M: 33, N: 17, K: 401, L: 2, C: selftest.Present,
+			Op: kernel.Gemm, Flags: flags, M: 33, N: 17, K: 401, L: 2, C: selftest.Present,
 			Params: [10]uint32{
 				kernel.GemmLeadA: ld, kernel.GemmLeadB: ld, kernel.GemmLeadDst: ld, kernel.GemmBatchA: stride,
 				kernel.GemmBatchB: stride,
@@ -105,16 +101,16 @@ func gemmTrial(name string, op kernel.Op, tolerance float64) trial {
 	return t
 }
 
-func attentionTrial(name string, op kernel.Op, dim, tokens uint32, tolerance float64) trial {
-	return trial{name: name, tolerance: tolerance,
-		check: []kernel.Command{selftest.Attention(op, 5, 6, 2, dim, 401)},
-		timed: selftest.Attention(op, tokens, 32, 8, dim, 1024)}
+func attentionTrial() trial {
+	return trial{name: attentionTiled,
+		check: []kernel.Command{selftest.Attention(kernel.Attention, 5, 6, 2, 80, 401)},
+		timed: selftest.Attention(kernel.Attention, 1, 32, 8, 80, 1024)}
 }
 
-// linearTrial returns the trial of an exact GEMM kernel that has no activation, and may need rows whose length is a
+// linearTrial returns the trial of a GEMM kernel that has no activation, and may need rows whose length is a
 // multiple of four. The checked commands have sums of length k.
 func linearTrial(name string, k uint32, timed kernel.Command) trial {
-	t := gemmTrial(name, kernel.Gemm, 0)
+	t := gemmTrial(name)
 	t.timed = timed
 	for i := range t.check {
 		c := &t.check[i]
@@ -124,11 +120,14 @@ func linearTrial(name string, k uint32, timed kernel.Command) trial {
 	return t
 }
 
-func sdpaTrial() trial {
+func sdpaTrial(name string, flags uint16) trial {
 	narrow := selftest.SDPA{Sequences: 1, Tokens: 19, Heads: 6, KVHeads: 2, Dim: 8, Rows: 21, Flags: kernel.Causal}
 	wide := selftest.SDPA{Sequences: 1, Tokens: 3, Heads: 1, KVHeads: 1, Dim: 68, Rows: 390, Dropout: 0.5}
 	timed := selftest.SDPA{Sequences: 1, Tokens: 1024, Heads: 8, KVHeads: 2, Dim: 128, Rows: 1024, Flags: kernel.Causal}
-	return trial{name: sdpaTiled, check: append(narrow.Commands(), wide.Commands()...), timed: timed.Commands()[1]}
+	for _, s := range []*selftest.SDPA{&narrow, &wide, &timed} {
+		s.Flags |= flags
+	}
+	return trial{name: name, check: append(narrow.Commands(), wide.Commands()...), timed: timed.Commands()[1]}
 }
 
 func expressionTrial() trial {

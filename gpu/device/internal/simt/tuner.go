@@ -79,14 +79,13 @@ func (t *Tuner) Choose(name string) kernel.Choice {
 	return choice
 }
 
-// MinSpeedup is the speedup above which an exact fast path is used. It is below 1 because a mistake costs little if the
+// MinSpeedup is the speedup above which a fast path is used. It is below 1 because a mistake costs little if the
 // two are close, whereas noise that turns off a fast kernel can make prefill eight times slower.
 const MinSpeedup = 0.8
 
 func (t *Tuner) judge(name string) kernel.Choice {
-	tr := trialOf(name)
-	speedup, err := t.try(tr)
-	if err == nil && (speedup <= MinSpeedup || speedup <= 1 && tr.tolerance > 0) {
+	speedup, err := t.try(trialOf(name))
+	if err == nil && speedup <= MinSpeedup {
 		err = errors.New("it is slower")
 	}
 	if err == nil {
@@ -119,14 +118,14 @@ func (t *Tuner) RetryRejected() {
 	t.Earlier = slices.DeleteFunc(t.Earlier, func(c kernel.Choice) bool {
 		retry := !c.Used && !c.Wrong
 		if retry {
-			t.Forget(c.Name)
+			t.forget(c.Name)
 		}
 		return retry
 	})
 }
 
-// Forget disables a fast path until it has been prepared and tried again.
-func (t *Tuner) Forget(name string) {
+// forget disables a fast path until it has been prepared and tried again.
+func (t *Tuner) forget(name string) {
 	delete(t.choices, name)
 	delete(t.Plan.Fast, name)
 }
@@ -184,7 +183,7 @@ func (t *Tuner) compare(tr trial, cmds []kernel.Command) (times [2]time.Duration
 			return times, err
 		}
 	}
-	if err := selftest.Compare(results[1], results[0], tr.tolerance); err != nil {
+	if err := selftest.Compare(results[1], results[0], 0); err != nil {
 		return times, fmt.Errorf("%w: %w", conformance.ErrWrong, err)
 	}
 	return times, nil

@@ -24,9 +24,9 @@ func CanUse(name string, cmds []kernel.Command) bool {
 // TrialCases returns the commands of a fast path's trial as cases. With large, the last has the size of a real model.
 func TrialCases(name string, large bool) []conformance.Case {
 	tr := trialOf(name)
-	all := []conformance.Case{conformance.Compared("trial", selftest.Ordinary, tr.tolerance, tr.check...)}
+	all := []conformance.Case{conformance.Compared("trial", selftest.Ordinary, tr.check...)}
 	if large && tr.timed.Op != 0 {
-		all = append(all, conformance.Compared(selftest.Describe(tr.timed), selftest.Ordinary, tr.tolerance, tr.timed))
+		all = append(all, conformance.Compared(selftest.Describe(tr.timed), selftest.Ordinary, tr.timed))
 	}
 	return all
 }
@@ -90,7 +90,7 @@ func (t *Tuner) Recheck() (found bool) {
 // TurnOff disables a fast path for the life of the Tuner, without ever running it.
 func (t *Tuner) TurnOff(name string) {
 	t.off = append(t.off, name)
-	t.Forget(name)
+	t.forget(name)
 }
 
 // UseOnly disables every fast path but the named one, which then runs commands of any size without a trial. The empty

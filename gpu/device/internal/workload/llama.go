@@ -15,16 +15,25 @@ const (
 	tokens, rank                      = 2048, 8
 )
 
-// All returns the workloads: those of single kernels, and then that of a whole training step.
+// All returns the workloads: those of single kernels, and then those of whole training steps.
 func All() (all []*Workload) {
 	add := func(name string, build func(*Workload)) {
-		w := &Workload{Name: name}
+		w := &Workload{Name: name, product: kernel.GemmRotated}
 		build(w)
 		all = append(all, w)
 	}
-	add("int8 matmul", func(w *Workload) {
-		w.matmul(kernel.GemmRotated, kernel.TransB, w.matrix(hidden), w.matrix(width), w.weights(hidden, width))
-	})
+	addHalf := func(name string, build func(*Workload)) {
+		add(name, func(w *Workload) {
+			w.product = kernel.GemmHalf
+			build(w)
+		})
+	}
+	layer := func(w *Workload) {
+		w.matmul(w.product, kernel.TransB, w.matrix(hidden), w.matrix(width), w.weights(hidden, width))
+	}
+	attention := func(w *Workload) { w.attend(kernel.SDPA, w.matrix(width), w.qkv(), matrix{}) }
+	add("int8 matmul", layer)
+	addHalf("16-bit matmul", layer)
 	add("prefill matmul", func(w *Workload) {
 		w.matmul(kernel.GemmGGUF, kernel.Chain, w.matrix(width), w.matrix(width), w.weights(width, width))
 	})
@@ -32,9 +41,11 @@ func All() (all []*Workload) {
 		w.matmul(kernel.Gemm, kernel.TransB, w.matrix(width), w.matrix(width), w.random(width*width))
 	})
 	add("adapter", func(w *Workload) { w.adapt(w.newLinear(width, hidden), w.matrix(hidden), w.matrix(width)) })
-	add("attention", func(w *Workload) { w.attend(kernel.SDPA, w.matrix(width), w.qkv(), matrix{}) })
+	add("attention", attention)
+	addHalf("16-bit attention", attention)
 	add("attention's gradient", func(w *Workload) { w.attend(kernel.SDPABack, w.qkv()[0], w.qkv(), w.matrix(width)) })
 	add("int8 LoRA step", (*Workload).loraStep)
+	addHalf("16-bit LoRA step", (*Workload).loraStep)
 	return all
 }
 
@@ -82,6 +93,9 @@ func (w *Workload) attend(op kernel.Op, dst matrix, qkv []matrix, grad matrix) {
 		Op: op, Flags: kernel.Causal, M: tokens, N: heads, K: headSize, L: kvHeads,
 		Dst: dst.Operand, A: qkv[0].Operand, B: qkv[1].Operand, C: grad.Operand,
 	}
+	if w.product == kernel.GemmHalf {
+		c.Flags |= kernel.HalfScores
+	}
 	scale := math.Float32bits(float32(1 / math.Sqrt(headSize)))
 	c.Params = [10]uint32{kernel.SDPASequences: 1, kernel.SDPARows: tokens, kernel.SDPAScale: scale}
 	w.Commands = append(w.Commands, c.SDPAParts(kernel.MaxFLOP)...)
@@ -115,7 +129,7 @@ func (w *Workload) adapt(l linear, y, x matrix) {
 func (w *Workload) forward(all []linear, results []matrix, x matrix) {
 	for i, l := range all {
 		w.adapt(l, results[i], x)
-		w.matmul(kernel.GemmRotated, kernel.TransB|kernel.AddTo, results[i], x, l.weights)
+		w.matmul(w.product, kernel.TransB|kernel.AddTo, results[i], x, l.weights)
 	}
 }
 
@@ -135,7 +149,7 @@ func (w *Workload) backward(all []linear, grads []matrix, x, gradX matrix) {
 		if i > 0 {
 			w.Commands[len(w.Commands)-1].Params[kernel.GemmBeta] = math.Float32bits(1)
 		}
-		w.matmul(kernel.GemmRotated, kernel.AddTo, gradX, grads[i], l.weights)
+		w.matmul(w.product, kernel.AddTo, gradX, grads[i], l.weights)
 	}
 }
 
@@ -195,10 +209,10 @@ func (w *Workload) loss(x matrix) {
 	labels := matrix{Operand: w.filled(4*tokens, 0)}
 	labels.Type = kernel.I32
 	for range parts {
-		w.matmul(kernel.GemmRotated, kernel.TransB, logits, x, head)
+		w.matmul(w.product, kernel.TransB, logits, x, head)
 		w.byRows(kernel.CrossEntropy, losses, logits, labels)
 		w.byRows(kernel.CrossEntropyBack, logits, logits, labels)
-		w.matmul(kernel.GemmRotated, 0, gradX, logits, head)
+		w.matmul(w.product, 0, gradX, logits, head)
 	}
 }
 

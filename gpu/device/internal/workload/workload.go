@@ -17,6 +17,8 @@ type Workload struct {
 	Sizes []uint64
 	// Setup fills the buffers with normal, finite numbers. They stay so however often Commands run.
 	Setup, Commands []kernel.Command
+
+	product kernel.Op // of the frozen layers
 }
 
 // FLOP returns the metered arithmetic of the commands.
@@ -80,8 +82,12 @@ func (w *Workload) random(floats uint32) kernel.Operand {
 
 func (w *Workload) weights(rows, columns uint32) kernel.Operand {
 	const smallScales = 0x04530471
-	o := w.filled(uint64(rows)*uint64(kernel.Q4K.Format().Size(int(columns))), smallScales)
-	o.Type = kernel.Q4K
+	t := kernel.Q4K
+	if w.product == kernel.GemmHalf {
+		t = kernel.F16
+	}
+	o := w.filled(uint64(rows)*uint64(t.Format().Size(int(columns))), smallScales)
+	o.Type = t
 	return o
 }
 

@@ -79,6 +79,7 @@ func matmuls() []signature {
 		define(kernel.GemmFast, "GemmFast", gemm...),
 		define(kernel.GemmF16, "GemmF16", gemm...),
 		define(kernel.GemmRotated, "GemmRotated", strided...).with(flag(kernel.AddTo, "Accumulate")),
+		define(kernel.GemmHalf, "GemmHalf", strided...).with(flag(kernel.AddTo, "Accumulate")),
 		define(kernel.GemmQ8, "GemmQ8", dst, x.of(kernel.Q8), weights.of(kernel.Q8)).with(linear...),
 		define(kernel.GemmQ4, "GemmQ4", dst, x.of(kernel.Q8), weights.of(kernel.Q4)).with(linear...),
 		define(kernel.GemmI8, "GemmI8", dst.of(kernel.I32), a.of(kernel.I8), b.of(kernel.I8), m, n, k),
@@ -202,6 +203,7 @@ func attentions() []signature {
 			integer(kernel.SDPATiles, "Tiles", 7).about("there are sequences·heads·ceil(tokens/128) in all"),
 			flag(kernel.Masked, "Masked"), flag(kernel.MaskBySequence, "MaskBySequence"),
 			flag(kernel.MaskByHead, "MaskByHead"), flag(kernel.MaskByToken, "MaskByToken"),
+			flag(kernel.HalfScores, "HalfScores"),
 		})
 	return []signature{
 		define(kernel.Attention, "Attention", dst, queries, keys, values).with(full...),

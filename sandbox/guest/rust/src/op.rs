@@ -2168,6 +2168,8 @@ pub struct SDPA {
     pub mask_by_head: bool,
     /// Flags
     pub mask_by_token: bool,
+    /// Flags
+    pub half_scores: bool,
 }
 
 impl SDPA {
@@ -2198,6 +2200,7 @@ impl SDPA {
         c.flags |= flag_if(self.mask_by_sequence, 0x4);
         c.flags |= flag_if(self.mask_by_head, 0x8);
         c.flags |= flag_if(self.mask_by_token, 0x10);
+        c.flags |= flag_if(self.half_scores, 0x20);
         c
     }
 }
@@ -2245,6 +2248,8 @@ pub struct SDPABack {
     pub mask_by_head: bool,
     /// Flags
     pub mask_by_token: bool,
+    /// Flags
+    pub half_scores: bool,
     /// C: the gradient of the output
     pub grad_out: Operand,
 }
@@ -2277,6 +2282,7 @@ impl SDPABack {
         c.flags |= flag_if(self.mask_by_sequence, 0x4);
         c.flags |= flag_if(self.mask_by_head, 0x8);
         c.flags |= flag_if(self.mask_by_token, 0x10);
+        c.flags |= flag_if(self.half_scores, 0x20);
         c.c = self.grad_out;
         c
     }
@@ -3112,6 +3118,60 @@ impl GemmRotated {
     #[must_use]
     pub fn command(self) -> Command {
         let mut c = Command { op: abi::GEMM_ROTATED, ..Command::default() };
+        c.dst = self.dst;
+        c.a = self.a;
+        c.b = self.b;
+        c.c = self.bias;
+        c.m = self.m;
+        c.n = self.n;
+        c.k = self.k;
+        c.flags |= flag_if(self.trans_a, 0x1);
+        c.flags |= flag_if(self.trans_b, 0x2);
+        c.params[0] = self.lead_a;
+        c.params[1] = self.lead_b;
+        c.params[2] = self.lead_dst;
+        c.flags |= flag_if(self.accumulate, 0x4);
+        c
+    }
+}
+
+/// Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct GemmHalf {
+    /// Dst
+    pub dst: Operand,
+    /// A
+    pub a: Operand,
+    /// B
+    pub b: Operand,
+    /// C: optional
+    pub bias: Operand,
+    /// M: the rows of the result
+    pub m: u32,
+    /// N: the columns of the result
+    pub n: u32,
+    /// K: the length of each sum
+    pub k: u32,
+    /// Flags: A is stored K×M
+    pub trans_a: bool,
+    /// Flags: B is stored N×K
+    pub trans_b: bool,
+    /// Params[0]: the leading dimension in elements; 0 means dense
+    pub lead_a: u32,
+    /// Params[1]: the leading dimension in elements; 0 means dense
+    pub lead_b: u32,
+    /// Params[2]: the leading dimension in elements; 0 means dense
+    pub lead_dst: u32,
+    /// Flags
+    pub accumulate: bool,
+}
+
+impl GemmHalf {
+    /// Encodes the kernel call.
+    #[inline]
+    #[must_use]
+    pub fn command(self) -> Command {
+        let mut c = Command { op: abi::GEMM_HALF, ..Command::default() };
         c.dst = self.dst;
         c.a = self.a;
         c.b = self.b;

@@ -52,7 +52,7 @@ func run() error {
 	defer os.RemoveAll(dir)
 	code := bytes.NewBufferString(header + "#include \"textflag.h\"\n")
 	stubs := bytes.NewBufferString(header + "package cpu\n")
-	for _, name := range []string{"products", "rotated", "rows", "weights"} {
+	for _, name := range []string{"products", "rows", "scaled", "weights"} {
 		path, object := filepath.Join("neon", "kernels", name+".c"), filepath.Join(dir, name+".o")
 		source, err := os.ReadFile(path)
 		if err != nil {

@@ -14,4 +14,5 @@
 #include "fast_attention_wide.cl"
 #include "fast_attention_back.cl"
 #include "fast_integers.cl"
-#include "fast_rotated.cl"
+#include "fast_scaled.cl"
+#include "fast_sdpa_half.cl"

@@ -1,7 +1,7 @@
 // This file has the matmuls of 8-bit operands on the tensor cores. A work-group has WIDE × WIDE results, a warp 64 × 32
 // of them, and a lane four in each of FRAGMENTS rectangles of 16 × 8.
 //
-// A stage in local memory holds 64 integers of WIDE rows of A, and then of WIDE columns of B.
+// A stage in local memory holds 64 bytes of WIDE rows of A, and then of WIDE columns of B.
 
 enum { FRAGMENTS = 16, STAGED_QUADS = 2 * WIDE * 4 };
 
@@ -28,11 +28,16 @@ INLINE void load_columns(uint4 *columns, local const uint4 *s, local uint *warp)
   UNROLL for (uint i = 0; i < 4; i++) columns[i] = load_matrices(s, own + 4 * 8 * i, warp);
 }
 
-// multiply_rows adds the products of a stage to the four fragments from the given one, which have the same rows.
-INLINE void multiply_rows(int4 *d, local const uint4 *s, uint fragment, const uint4 *columns, local uint *warp) {
+// load_rows loads one of the two parts of A for the four fragments from the given one, which have the same rows.
+INLINE uint4 load_rows(local const uint4 *s, uint fragment, uint part, local uint *warp) {
   uint lane = get_local_id(0) % WARP;
+  return load_matrices(s, staged_quad(warp_row() + lane % 16, 2 * part + lane / 16) + 16 * fragment, warp);
+}
+
+// multiply_rows adds the products of a stage to the four fragments from the given one.
+INLINE void multiply_rows(int4 *d, local const uint4 *s, uint fragment, const uint4 *columns, local uint *warp) {
   UNROLL for (uint part = 0; part < 2; part++) {
-    uint4 rows = load_matrices(s, staged_quad(warp_row() + lane % 16, 2 * part + lane / 16) + 16 * fragment, warp);
+    uint4 rows = load_rows(s, fragment, part, warp);
     UNROLL for (uint i = 0; i < 4; i++) d[i] = mma_32(rows, part ? columns[i].hi : columns[i].lo, d[i], warp);
   }
 }

@@ -34,8 +34,8 @@ KERNEL(sdpa_tiled) {
   uint number = x.q[0] + g / across / sdpa_matrices(&x), second = g / across % sdpa_matrices(&x);
   sdpa_tile own = sdpa_tile_at(&x, number);
   patch o = {0, own.tokens, g % across * WIDE, own.rows};
-  view tokens = {(second ? (global const float *)c : a) + own.query, F32, (size_t)x.n * x.k, 1};
-  view rows = {b + second * all_keys(&x) + own.key, F32, (size_t)x.l * x.k, 1};
+  view tokens = {token_line(a, c, &x, own, second, 0), F32, (size_t)x.n * x.k, 1};
+  view rows = {row_line(b, &x, own, second, 0), F32, (size_t)x.l * x.k, 1};
   float4 chain[16] = {0};
   multiply_patch(chain, o, WIDE, &tokens, &rows, 0, o.column < o.columns ? x.k : 0, s);
   global float *to = sdpa_matrix(scratch, &x, number, second);

@@ -127,14 +127,6 @@ KERNEL(gemm) {
   }
 }
 
-// gemm_end applies the bias and the activation to a product that cuBLAS computed.
-KERNEL(gemm_end) {
-  size_t i = thread_id(&x), column = i % x.n, row = i / x.n % x.m, batch = i / x.n / x.m;
-  if (batch >= max(x.l, 1u)) return;
-  size_t ld = x.p[2] ? x.p[2] : x.n, from = x.p[5] ? x.p[5] : x.m * ld;
-  store_result(dst + batch * from + row * ld, c, column, dst[batch * from + row * ld + column], 0, x.flags);
-}
-
 // gemm_few handles GEMMs with few rows or few outputs. Each work-group computes q[0] elements of one row, with one
 // thread per chain.
 KERNEL(gemm_few) {

@@ -69,23 +69,92 @@ INLINE void add_chain(float *sums, patch o, const view *u, const view *w, uint f
   for (uint i = 0; i < 32; i++) sums[i] += 0 + part[i];
 }
 
+// token_line returns a token's query, or for the second matrix its output gradient. Later tokens repeat the last.
+INLINE global const float *token_line(global const float *a, global const float *c, const call *x, sdpa_tile own,
+                                      uint second, uint token) {
+  return (second ? c : a) + own.query + (size_t)min(token, own.tokens - 1) * x->n * x->k;
+}
+
+// row_line is like token_line for a key or a value.
+INLINE global const float *row_line(global const float *b, const call *x, sdpa_tile own, uint second, uint row) {
+  return b + second * all_keys(x) + own.key + (size_t)min(row, own.rows - 1) * x->l * x->k;
+}
+
+// quantize_head is quantize_halves for the block of a head that starts at element k.
+INLINE float quantize_head(uint4 *ints, global const float *head, const call *x, uint k) {
+  float v[BLOCK_TERMS];
+  load_block(v, head, F32, k, 1, min(x->k - k, (uint)BLOCK_TERMS));
+  return quantize_halves(ints, v);
+}
+
+// A score_patch is the part of one of the matrices that a work-group computes. Its lines are rows of the KV cache.
+typedef struct {
+  uint number, second;
+  sdpa_tile own;
+  patch o;
+} score_patch;
+
+INLINE score_patch score_patch_of(const call *x) {
+  uint g = group_id(x), across = (min(x->m, (uint)SDPA_BLOCK) - 1) / TILE + 1, down = (x->q[2] - 1) / TALL + 1;
+  uint matrix = g / across / down, number = x->q[0] + matrix / sdpa_matrices(x);
+  sdpa_tile own = sdpa_tile_at(x, number);
+  patch o = {g / across % down * TALL, own.rows, g % across * TILE, own.tokens};
+  return (score_patch){number, matrix % sdpa_matrices(x), own, o};
+}
+
+// score_terms returns the length of a patch's sums, or zero if it has no scores.
+INLINE uint score_terms(const call *x, patch o) { return o.line < o.lines && o.column < o.columns ? x->k : 0; }
+
+INLINE void store_scores(global float *scratch, const call *x, score_patch p, const float *sums) {
+  global float *to = sdpa_matrix(scratch, x, p.number, p.second);
+#pragma unroll
+  for (uint i = 0; i < 32; i += 4)
+    if (in_patch(p.o, i))
+      *(global float4 *)(to + patch_line(p.o, i) * SDPA_BLOCK + patch_column(p.o, i)) =
+          (float4)(sums[i], sums[i + 1], sums[i + 2], sums[i + 3]);
+}
+
 // sdpa_scores multiplies the keys by the queries, and the values by the output gradient.
 KERNEL(sdpa_scores) {
   local float s[TALL_WORDS] ALIGNED;
-  uint g = group_id(&x), across = (min(x.m, (uint)SDPA_BLOCK) - 1) / TILE + 1, down = (x.q[2] - 1) / TALL + 1;
-  uint matrix = g / across / down, number = x.q[0] + matrix / sdpa_matrices(&x), second = matrix % sdpa_matrices(&x);
-  sdpa_tile own = sdpa_tile_at(&x, number);
-  patch o = {g / across % down * TALL, own.rows, g % across * TILE, own.tokens};
-  view rows = {b + second * all_keys(&x) + own.key, F32, (size_t)x.l * x.k, 1};
-  view tokens = {(second ? (global const float *)c : a) + own.query, F32, (size_t)x.n * x.k, 1};
+  score_patch p = score_patch_of(&x);
+  view rows = {row_line(b, &x, p.own, p.second, 0), F32, (size_t)x.l * x.k, 1};
+  view tokens = {token_line(a, c, &x, p.own, p.second, 0), F32, (size_t)x.n * x.k, 1};
   float sums[32] = {0};
-  add_chain(sums, o, &rows, &tokens, 0, o.line < o.lines && o.column < o.columns ? x.k : 0, s);
-  global float *to = sdpa_matrix(scratch, &x, number, second);
+  add_chain(sums, p.o, &rows, &tokens, 0, score_terms(&x, p.o), s);
+  store_scores(scratch, &x, p, sums);
+  RECONVERGE
+}
+
+// sdpa_half_scores is sdpa_scores with the flag HalfScores.
+KERNEL(sdpa_half_scores) {
+  local uint4 staged[8][TALL + TILE];
+  local float scales[TALL + TILE];
+  score_patch p = score_patch_of(&x);
+  uint t = get_local_id(0), row = t / SIDE * 8, token = TALL + t % SIDE * 4;
+  float sums[32] = {0};
+#pragma nounroll
+  for (uint k = 0; k < score_terms(&x, p.o); k += BLOCK_TERMS) {
+#pragma nounroll
+    for (uint line = t; line < TALL + TILE; line += SIZE) {
+      global const float *head = line < TALL ? row_line(b, &x, p.own, p.second, p.o.line + line)
+                                             : token_line(a, c, &x, p.own, p.second, p.o.column + line - TALL);
+      uint4 ints[8];
+      scales[line] = quantize_head(ints, head, &x, k);
 #pragma unroll
-  for (uint i = 0; i < 32; i += 4)
-    if (in_patch(o, i))
-      *(global float4 *)(to + patch_line(o, i) * SDPA_BLOCK + patch_column(o, i)) =
-          (float4)(sums[i], sums[i + 1], sums[i + 2], sums[i + 3]);
+      for (uint i = 0; i < 8; i++) staged[i][line] = ints[i];
+    }
+    barrier(CLK_LOCAL_MEM_FENCE);
+    float d[32] = {0};
+#pragma nounroll
+    for (uint j = 0; j < 8; j++)
+#pragma unroll
+      for (uint i = 0; i < 32; i++) d[i] = dot_halves(staged[j][row + i / 4], staged[j][token + i % 4], d[i]);
+#pragma unroll
+    for (uint i = 0; i < 32; i++) sums[i] = add_halves(sums[i], d[i], scales[row + i / 4], scales[token + i % 4]);
+    barrier(CLK_LOCAL_MEM_FENCE);
+  }
+  store_scores(scratch, &x, p, sums);
   RECONVERGE
 }
 

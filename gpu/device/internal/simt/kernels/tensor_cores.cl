@@ -1,4 +1,4 @@
-// This file wraps the PTX instructions of the int8 matmuls, with portable twins like those in warp.cl.
+// This file wraps the PTX instructions of the tensor cores, with portable twins like those in warp.cl.
 //
 // Turing lacks some of them. Package ptx keeps the lines that are marked for the GPU's generation, and drops the
 // others.
@@ -6,6 +6,9 @@
 #define FROM_AMPERE(text) text " // sm_80\n\t"
 
 #define MMA_INT8(shape) "mma.sync.aligned." shape ".row.col.s32.s8.s8.s32 "
+
+// In the fragments of mma, a lane holds parts of row lane / 4 of A and of the result, and of column lane / 4 of B.
+// Its position along the other axis is lane % 4.
 
 // mma_16 returns d + A·B for a 16 × 16 matrix A and a 16 × 8 matrix B of signed bytes. A lane holds four consecutive
 // elements of each, and two of the result. The upper parts of a and d belong to the row that is 8 further down.
@@ -46,6 +49,34 @@ INLINE int4 mma_32(uint4 a, uint2 b, int4 d, local uint *warp) {
   UNROLL for (uint i = 0; i < 2; i++) d = mma_16(i ? a.hi : a.lo, i ? b.y : b.x, d, warp);
   return d;
 #endif
+}
+
+#define MMA_HALF(shape) "mma.sync.aligned." shape ".row.col.f32.f16.f16.f32 {%0, %1, %2, %3}, "
+
+// mma_halves is like mma_32 for 16 terms in binary16. PTX leaves the rounding open, so the result is specified only if
+// every partial sum is exact.
+INLINE float4 mma_halves(uint4 a, uint2 b, float4 d, local uint *warp) {
+  float d0 = d.x, d1 = d.y, d2 = d.z, d3 = d.w;
+#ifdef __NVPTX__
+  __asm__ volatile(FROM_AMPERE(MMA_HALF("m16n8k16") "{%4, %5, %6, %7}, {%8, %9}, {%0, %1, %2, %3};")
+                   BEFORE_AMPERE(MMA_HALF("m16n8k8") "{%4, %5}, {%8}, {%0, %1, %2, %3};")
+                   BEFORE_AMPERE(MMA_HALF("m16n8k8") "{%6, %7}, {%9}, {%0, %1, %2, %3};")
+                   : "+&f"(d0), "+&f"(d1), "+&f"(d2), "+&f"(d3)
+                   : "r"(a.x), "r"(a.y), "r"(a.z), "r"(a.w), "r"(b.x), "r"(b.y));
+#else
+  uint t = get_local_id(0);
+  UNROLL for (uint i = 0; i < 2; i++) {
+    warp[t] = i ? a.z : a.x, warp[SIZE + t] = i ? a.w : a.y, warp[2 * SIZE + t] = i ? b.y : b.x;
+    barrier(CLK_LOCAL_MEM_FENCE);
+    local const uint *row = warp + t / 4 * 4, *columns = warp + 2 * SIZE + t / WARP * WARP + t % 4 * 8;
+    d0 = dot_halves(vload4(0, row), vload4(0, columns), d0);
+    d1 = dot_halves(vload4(0, row), vload4(1, columns), d1);
+    d2 = dot_halves(vload4(0, row + SIZE), vload4(0, columns), d2);
+    d3 = dot_halves(vload4(0, row + SIZE), vload4(1, columns), d3);
+    barrier(CLK_LOCAL_MEM_FENCE);
+  }
+#endif
+  return (float4)(d0, d1, d2, d3);
 }
 
 // load_matrices returns a lane's word of four matrices of 8 × 16 bytes. Lane 8·i + r passes the position of row r of

@@ -54,8 +54,8 @@ func samples(formula op.Expr) []kernel.Command {
 		op.KVPack{Page: operand(0, 16), Keys: operand(1, 0), Values: operand(2, 0), Tokens: 3, FirstRow: 4, HeadDim: 32, KVHeads: 2}.Command(),
 		op.AttentionPacked{Dst: operand(0, 0), Queries: operand(1, 0), Pages: operand(2, 21), PageTable: operand(3, 0), PageCount: 5, Tokens: 3, Heads: 64, HeadDim: 32, KVHeads: 2, Causal: true, Position: 4, CacheRows: 17, Scale: 0.1875, Window: 8, SoftCap: 0.3125}.Command(),
 		op.AttentionSinks{Dst: operand(0, 0), Queries: operand(1, 0), Keys: operand(2, 0), Values: operand(3, 0), PageCount: 5, Tokens: 3, Heads: 64, HeadDim: 32, KVHeads: 2, Causal: true, Position: 4, CacheRows: 17, Scale: 0.1875, Window: 8, SoftCap: 0.3125, SinkIndex: 7000}.Command(),
-		op.SDPA{Dst: operand(0, 0), Queries: operand(1, 0), KV: operand(2, 0), Tokens: 3, Heads: 64, HeadDim: 32, KVHeads: 2, Causal: true, Sequences: 4, KVRows: 17, Scale: 0.4375, Dropout: 0.5, Seed: 21474836489, Counter: 30064771081, FirstTile: 1, Tiles: 7, Masked: true, MaskBySequence: true, MaskByHead: true, MaskByToken: true}.Command(),
-		op.SDPABack{Dst: operand(0, 0), Queries: operand(1, 0), KV: operand(2, 0), Tokens: 3, Heads: 64, HeadDim: 32, KVHeads: 2, Causal: true, Sequences: 4, KVRows: 17, Scale: 0.4375, Dropout: 0.5, Seed: 21474836489, Counter: 30064771081, FirstTile: 1, Tiles: 7, Masked: true, MaskBySequence: true, MaskByHead: true, MaskByToken: true, GradOut: operand(3, 0)}.Command(),
+		op.SDPA{Dst: operand(0, 0), Queries: operand(1, 0), KV: operand(2, 0), Tokens: 3, Heads: 64, HeadDim: 32, KVHeads: 2, Causal: true, Sequences: 4, KVRows: 17, Scale: 0.4375, Dropout: 0.5, Seed: 21474836489, Counter: 30064771081, FirstTile: 1, Tiles: 7, Masked: true, MaskBySequence: true, MaskByHead: true, MaskByToken: true, HalfScores: true}.Command(),
+		op.SDPABack{Dst: operand(0, 0), Queries: operand(1, 0), KV: operand(2, 0), Tokens: 3, Heads: 64, HeadDim: 32, KVHeads: 2, Causal: true, Sequences: 4, KVRows: 17, Scale: 0.4375, Dropout: 0.5, Seed: 21474836489, Counter: 30064771081, FirstTile: 1, Tiles: 7, Masked: true, MaskBySequence: true, MaskByHead: true, MaskByToken: true, HalfScores: true, GradOut: operand(3, 0)}.Command(),
 		op.Rotary{Dst: operand(0, 0), X: operand(1, 0), CosSin: operand(2, 0), Sequences: 3, Tokens: 64, Heads: 32, HeadDim: 2}.Command(),
 		op.ArgMax{Dst: operand(0, 0), X: operand(1, 0), Rows: 3, Cols: 64}.Command(),
 		op.TopK{Dst: operand(0, 0), Indices: operand(3, 0), X: operand(1, 0), Rows: 3, Cols: 64, K: 32}.Command(),
@@ -78,5 +78,6 @@ func samples(formula op.Expr) []kernel.Command {
 		op.CausalConv{Dst: operand(0, 0), X: operand(1, 0), Weights: operand(2, 0), State: operand(3, 0), Tokens: 3, Channels: 64, Taps: 4}.Command(),
 		op.DeltaRule{Dst: operand(0, 0), QKV: operand(1, 0), Decays: operand(2, 0), State: operand(3, 0), Tokens: 3, Heads: 64, HeadDim: 32, KeyHeads: 2, BetaIndex: 200}.Command(),
 		op.GemmRotated{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Accumulate: true}.Command(),
+		op.GemmHalf{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Accumulate: true}.Command(),
 	}
 }

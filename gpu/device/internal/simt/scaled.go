@@ -2,15 +2,15 @@ package simt
 
 import "idlemesh/gpu/kernel"
 
-// rotatedBlockBytes is the size of a quantized block and its scale. See panel in kernels/rotated.cl.
-const rotatedBlockBytes = kernel.RotatedBlock + 4
+// slabBytes is the size of a slab of integers and its scale. See panel in kernels/scaled.cl.
+const slabBytes = 64 + 4
 
-// gemmRotated quantizes lines of both operands into scratch memory, and multiplies them. A gets at most half of the
+// gemmScaled quantizes lines of both operands into scratch memory, and multiplies them. A gets at most half of the
 // budget and B the rest. If either does not fit, the product is divided along M or N, which keeps its bits.
-func (p *Plan) gemmRotated() {
+func (p *Plan) gemmScaled(name string) {
 	c := &p.c
 	m, n := uint64(c.M), uint64(c.N)
-	lineBytes := ceilDiv(uint64(c.K), kernel.RotatedBlock) * rotatedBlockBytes
+	lineBytes := ceilDiv(uint64(c.K), kernel.RotatedBlock) * uint64(c.Op.IntegerBytes()) * slabBytes
 	height := linesWithin(scratchBudget/2, m, lineBytes)
 	panelB := ceilDiv(height*lineBytes, 16)
 	adapterBytes := p.adapterBytes()
@@ -23,20 +23,20 @@ func (p *Plan) gemmRotated() {
 		adapter, previous = p.packAdapter(behindPanels), &p.beforeLast
 	}
 
-	name, side := "gemm_rotated", p.tileSide()
+	side := p.tileSide()
 	if p.fast != "" {
 		name, side = p.fast, wideTile
 	}
-	hasPanelA := height == m && (sameRotatedRows(c, previous) || p.rotateInLastLaunch())
+	hasPanelA := height == m && (sameQuantizedRows(c, previous) || p.packInLastLaunch())
 	for row := uint64(0); row < m; row += height {
 		rows := min(height, m-row)
 		if !hasPanelA {
-			p.rotate(kernel.F32, c.Flags&kernel.TransA == 0, row, rows, 0)
+			p.pack(kernel.F32, c.Flags&kernel.TransA == 0, row, rows, 0)
 		}
 		for column := uint64(0); column < n; column += width {
 			columns := min(width, n-column)
 			if row == 0 || columns < n {
-				p.rotate(c.B.Type, c.Flags&kernel.TransB != 0, column, columns, panelB)
+				p.pack(c.B.Type, c.Flags&kernel.TransB != 0, column, columns, panelB)
 			}
 			p.run(name, ceilDiv(rows, side)*ceilDiv(columns, side),
 				uint32(row), uint32(rows), uint32(column), uint32(columns), uint32(panelB), adapter)
@@ -58,11 +58,11 @@ func linesWithin(budget, n, lineBytes uint64) uint64 {
 	return lines / wideTile * wideTile
 }
 
-// fusedBlocks must match FUSED_BLOCKS in kernels/rotated_fused.cl.
+// fusedBlocks must match FUSED_BLOCKS in kernels/scaled_fused.cl.
 const fusedBlocks = 64
 
-// rotateInLastLaunch makes the kernel that has just computed all of A quantize it too, and reports whether it could.
-func (p *Plan) rotateInLastLaunch() bool {
+// packInLastLaunch makes the kernel that has just computed all of A quantize it too, and reports whether it could.
+func (p *Plan) packInLastLaunch() bool {
 	c, last := &p.c, &p.last
 	isDense := c.Flags&kernel.TransA == 0 && c.Params[kernel.GemmLeadA] <= c.K
 	if !isDense || len(p.Launches) == 0 || last.Dst != c.A || c.K%kernel.RotatedBlock != 0 {
@@ -73,7 +73,7 @@ func (p *Plan) rotateInLastLaunch() bool {
 		return false
 	}
 	var l *Launch
-	name := kernel.Find(last.Op).Name + "_rotate"
+	name := kernel.Find(last.Op).Name + "_pack"
 	own := p.depths[len(p.depths)-1]
 	switch {
 	case (last.Op == kernel.RMSNorm || last.Op == kernel.LayerNorm) && last.N == c.K:
@@ -85,21 +85,21 @@ func (p *Plan) rotateInLastLaunch() bool {
 	default:
 		return false
 	}
-	l.Args.Q = [6]uint32{c.M, c.K / kernel.RotatedBlock}
+	l.Args.Q = [6]uint32{c.M, c.K / kernel.RotatedBlock, uint32(c.Op)}
 	return true
 }
 
-// sameRotatedRows reports whether the command before c has quantized the same op(A).
-func sameRotatedRows(c, last *kernel.Command) bool {
+// sameQuantizedRows reports whether the command before c has quantized the same op(A).
+func sameQuantizedRows(c, last *kernel.Command) bool {
 	return last.Op == c.Op && last.A == c.A && last.M == c.M && last.K == c.K &&
 		last.Flags&kernel.TransA == c.Flags&kernel.TransA && last.Params[kernel.GemmLeadA] == c.Params[kernel.GemmLeadA]
 }
 
-// rotate quantizes some lines into the panel that starts 16·at bytes into scratch memory. See block_of in rotated.cl.
-func (p *Plan) rotate(t kernel.DType, byRows bool, first, lines, at uint64) {
-	name, size := "rotate_floats", uint64(p.GroupSize)
+// pack quantizes some lines into the panel that starts 16·at bytes into scratch memory. See block_of in scaled.cl.
+func (p *Plan) pack(t kernel.DType, byRows bool, first, lines, at uint64) {
+	name, size := "pack_floats", uint64(p.GroupSize)
 	if t.Format().Group > 0 {
-		name = "rotate_weights"
+		name = "pack_weights"
 	}
 	together := size
 	if byRows {

@@ -9,9 +9,9 @@ import (
 )
 
 func TestRotatedOperandsAreQuantizedOnceIfTheyFit(t *testing.T) {
-	const floats, weights = "rotate_floats", "rotate_weights"
+	const floats, weights = "pack_floats", "pack_weights"
 	rotated := func(flags uint16, m, n, k uint32) kernel.Command {
-		c := selftest.Rotated(kernel.Q80, flags, m, n, k)
+		c := selftest.Scaled(kernel.GemmRotated, kernel.Q80, flags, m, n, k)
 		accept(&c)
 		return c
 	}
@@ -34,12 +34,14 @@ func TestRotatedOperandsAreQuantizedOnceIfTheyFit(t *testing.T) {
 	}
 }
 
-func TestRotatedPanelsStayWithinTheScratchBudget(t *testing.T) {
-	for c := range extremes(kernel.GemmRotated) {
-		p := Plan{GroupSize: LargeGroup, Function: func(string) (uint64, error) { return 1, nil }}
-		p.Add(&c, [4]uint64{})
-		if size := p.ScratchSize(0); size > keptScratch {
-			t.Errorf("%s needs %d bytes", selftest.Describe(c), size)
+func TestPanelsStayWithinTheScratchBudget(t *testing.T) {
+	for _, op := range []kernel.Op{kernel.GemmRotated, kernel.GemmHalf} {
+		for c := range extremes(op) {
+			p := Plan{GroupSize: LargeGroup, Function: func(string) (uint64, error) { return 1, nil }}
+			p.Add(&c, [4]uint64{})
+			if size := p.ScratchSize(0); size > keptScratch {
+				t.Errorf("%s needs %d bytes", selftest.Describe(c), size)
+			}
 		}
 	}
 }
@@ -61,26 +63,26 @@ func TestOnlyTheKernelThatWroteAllOfAQuantizesIt(t *testing.T) {
 		flags  uint16
 		want   []string
 	}{
-		"a norm":          {[]kernel.Command{norm}, 0, []string{"rmsnorm_rotate"}},
-		"an expression":   {[]kernel.Command{formula}, 0, []string{"expression_rotate"}},
-		"the transpose":   {[]kernel.Command{norm}, kernel.TransA, []string{"rmsnorm", "rotate_floats"}},
-		"a norm of heads": {[]kernel.Command{ofHeads}, 0, []string{"rmsnorm", "rotate_floats"}},
-		"some rows":       {[]kernel.Command{ofSomeRows}, 0, []string{"rmsnorm", "rotate_floats"}},
-		"a batch":         {[]kernel.Command{other, formula}, 0, []string{"expression", "rotate_floats"}},
+		"a norm":          {[]kernel.Command{norm}, 0, []string{"rmsnorm_pack"}},
+		"an expression":   {[]kernel.Command{formula}, 0, []string{"expression_pack"}},
+		"the transpose":   {[]kernel.Command{norm}, kernel.TransA, []string{"rmsnorm", "pack_floats"}},
+		"a norm of heads": {[]kernel.Command{ofHeads}, 0, []string{"rmsnorm", "pack_floats"}},
+		"some rows":       {[]kernel.Command{ofSomeRows}, 0, []string{"rmsnorm", "pack_floats"}},
+		"a batch":         {[]kernel.Command{other, formula}, 0, []string{"expression", "pack_floats"}},
 	} {
-		product := selftest.Rotated(kernel.Q80, tc.flags, side, side, side)
+		product := selftest.Scaled(kernel.GemmRotated, kernel.Q80, tc.flags, side, side, side)
 		accept(&product)
 		product.A = x
 		got, _, _ := plan(t, true, append(tc.before, product))
-		if want := append(tc.want, "rotate_weights", mmaRotated); !slices.Equal(got, want) {
+		if want := append(tc.want, "pack_weights", mmaRotated); !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
 }
 
 func TestProductTakesOverOnlyAnAdapterWithTheSameResult(t *testing.T) {
-	const floats, weights, packed = "rotate_floats", "rotate_weights", "pack_adapter"
-	product := selftest.Rotated(kernel.Q80, kernel.TransB|kernel.AddTo, 64, 512, 128)
+	const floats, weights, packed = "pack_floats", "pack_weights", "pack_adapter"
+	product := selftest.Scaled(kernel.GemmRotated, kernel.Q80, kernel.TransB|kernel.AddTo, 64, 512, 128)
 	accept(&product)
 	for name, tc := range map[string]struct {
 		change func(adapter *kernel.Command)

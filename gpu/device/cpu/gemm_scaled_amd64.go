@@ -2,19 +2,20 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// rotatedKernelSIMD returns the best microkernel with the size of its tile, or nil.
-func (o *call) rotatedKernelSIMD() (multiply rotatedKernel, height, width int) {
+// scaledKernelSIMD returns the best microkernel with the size of its tile, or nil.
+func (o *call) scaledKernelSIMD(op kernel.Op) (multiply scaledKernel, height, width int) {
+	isHalf := op == kernel.GemmHalf
 	switch {
 	case !o.simd:
 		return nil, 0, 0
 	case o.vnni:
-		return rotatedVNNI8x32, 8, 32
+		return pick(isHalf, halfVNNI8x32, rotatedVNNI8x32), 8, 32
 	case o.avx512:
-		return rotated8x32, 8, 32
+		return pick(isHalf, half8x32, rotated8x32), 8, 32
 	case o.avxVNNI:
-		return rotatedAVXVNNI4x16, 4, 16
+		return pick(isHalf, halfAVXVNNI4x16, rotatedAVXVNNI4x16), 4, 16
 	}
-	return rotated4x16, 4, 16
+	return pick(isHalf, half4x16, rotated4x16), 4, 16
 }
 
 func (o *call) transposeBlockSIMD(to, from []float32, stride int) bool {
@@ -29,15 +30,19 @@ func (o *call) transposeBlockSIMD(to, from []float32, stride int) bool {
 	return true
 }
 
-func (o *call) rotateBlockSIMD(dst *panelBlock, from []float32, stride int, work []float32, isB bool) bool {
-	switch {
-	case !o.simd:
+func (o *call) packBlockSIMD(x *scaledOperand, dst panelBlock, from []float32, stride int, work []float32) bool {
+	if !o.simd {
 		return false
-	case o.avx512:
-		rotate16Lines(&from[0], stride, &work[0], &dst.ints[0][0], pick(isB, 1, 0))
-	default:
-		for line := 0; line < nr; line += 8 {
-			rotate8Lines(&from[line], stride, &work[0], &dst.ints[0][line], pick(isB, 1, 0))
+	}
+	lines, toHalves, rotate := 8, quantize8HalfLines, rotate8Lines
+	if o.avx512 {
+		lines, toHalves, rotate = 16, quantize16HalfLines, rotate16Lines
+	}
+	for line := 0; line < nr; line += lines {
+		if x.isHalf {
+			toHalves(&from[line], stride, &dst[line])
+		} else {
+			rotate(&from[line], stride, &work[0], &dst[line], pick(x.isB, 1, 0))
 		}
 	}
 	return true

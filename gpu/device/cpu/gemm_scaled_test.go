@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-func rotatedInputs(r *rand.Rand, c kernel.Command, special bool) (in [4][]float32) {
+func scaledInputs(r *rand.Rand, c kernel.Command, special bool) (in [4][]float32) {
 	sizes, _ := c.Layout()
 	for i, size := range sizes {
 		in[i] = numbers(r, int(size/4), special)
@@ -23,16 +23,17 @@ func rotatedInputs(r *rand.Rand, c kernel.Command, special bool) (in [4][]float3
 	return in
 }
 
-func TestRotatedProductsHaveTheSameBitsWithEveryInstructionSet(t *testing.T) {
+func TestScaledProductsHaveTheSameBitsWithEveryInstructionSet(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	for i := range 60 {
-		c := kernel.Command{Op: kernel.GemmRotated, Flags: uint16(i % 8), M: 1 + r.Uint32N(70), N: 1 + r.Uint32N(70),
-			K: 1 + r.Uint32N(300), C: kernel.Operand{Buffer: kernel.Buffer(r.IntN(2))}}
+	for i := range 120 {
+		c := kernel.Command{Op: pick(i < 60, kernel.GemmRotated, kernel.GemmHalf), Flags: uint16(i % 8),
+			M: 1 + r.Uint32N(70), N: 1 + r.Uint32N(70), K: 1 + r.Uint32N(pick[uint32](i%7 == 0, 3000, 300)),
+			C: kernel.Operand{Buffer: kernel.Buffer(r.IntN(2))}}
 		if i%3 == 0 {
 			c.B.Type = []kernel.DType{kernel.Q80, kernel.BF16, kernel.F16}[r.IntN(3)]
 			c.N, c.K = c.N/32*32+32, c.K/32*32+32
 		}
-		in := rotatedInputs(r, c, i%5 == 0)
+		in := scaledInputs(r, c, i%5 == 0)
 		want := compute(t, c, in, plainGo)
 		for set := avx2; set <= vnni; set++ {
 			if !slices.Equal(compute(t, c, in, set), want) {
@@ -114,7 +115,7 @@ func TestRotatedProductInPassesEqualsItsParts(t *testing.T) {
 	}
 }
 
-// BenchmarkLinear compares int8 with float32 for the three products of a layer with 1,024 tokens.
+// BenchmarkLinear compares int8 and 16 bits with float32 for the three products of a layer with 1,024 tokens.
 func BenchmarkLinear(b *testing.B) {
 	const tokens, inputs, outputs = 1024, 768, 3072
 	for _, c := range []kernel.Command{
@@ -122,7 +123,7 @@ func BenchmarkLinear(b *testing.B) {
 		{M: tokens, N: inputs, K: outputs},
 		{Flags: kernel.TransA, M: outputs, N: inputs, K: tokens},
 	} {
-		for _, c.Op = range []kernel.Op{kernel.Gemm, kernel.GemmRotated} {
+		for _, c.Op = range []kernel.Op{kernel.Gemm, kernel.GemmRotated, kernel.GemmHalf} {
 			name := fmt.Sprintf("%s/flags=%d", kernel.Find(c.Op).Name, c.Flags)
 			benchCommand(b, name, 2, c, 2e-9*tokens*inputs*outputs, "GFLOP/s")
 		}
