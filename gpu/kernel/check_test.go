@@ -194,7 +194,7 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"57 attention_packed,58 attention_sinks,59 sdpa,60 sdpa_back,61 rotary," +
 		"64 argmax,65 topk,66 sample,67 " +
 		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,85 im2col,86 col2im,96 sgd,97 adamw,98 clip_norm," +
-		"112 group_by,113 gemm_grouped,114 gemm_experts,128 causal_conv,129 delta_rule,144 gemm_rotated"
+		"112 group_by,113 gemm_grouped,114 gemm_experts,128 causal_conv,129 delta_rule,144 gemm_rotated,145 gemm_half"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
 	}
@@ -429,30 +429,5 @@ func TestDecode(t *testing.T) {
 		if _, err := kernel.Decode(got, b); !errors.Is(err, kernel.ErrCommand) {
 			t.Errorf("%s: %v, want ErrCommand", name, err)
 		}
-	}
-}
-
-func TestMathSelectsRelaxedKernelsThatStandForTheOriginals(t *testing.T) {
-	valid := validCommands()
-	cmds := []kernel.Command{valid["gemm"], valid["attention"], valid["attention_paged"], valid["softmax"]}
-	for name, want := range map[string][]kernel.Op{
-		"exact": {kernel.Gemm, kernel.Attention, kernel.AttentionPaged, kernel.Softmax},
-		"fast":  {kernel.GemmFast, kernel.Attention, kernel.AttentionPaged, kernel.Softmax},
-		"f16":   {kernel.GemmF16, kernel.AttentionF16, kernel.AttentionF16, kernel.Softmax},
-	} {
-		var m kernel.Math
-		if err := m.Set(name); err != nil || m.String() != name {
-			t.Fatalf("%s is parsed as %v: %v", name, m, err)
-		}
-		for i, c := range m.Relax(cmds) {
-			cost, err := kernel.Check(&c, size)
-			original, _ := kernel.Check(&cmds[i], size)
-			if c.Op != want[i] || c.ExactOp() != cmds[i].Op || err != nil || cost != original {
-				t.Errorf("%s: kernel %d became %d, with cost %v instead of %v: %v", name, cmds[i].Op, c.Op, cost, original, err)
-			}
-		}
-	}
-	if new(kernel.Math).Set("fp16") == nil {
-		t.Error("an unknown name is accepted")
 	}
 }

@@ -47,7 +47,7 @@ const (
 )
 
 // For returns the reference GPU with the rate of arithmetic at which it runs c. A command counts at the rate of the
-// tensor cores only if the CUDA backend can run it there.
+// tensor cores if the CUDA backend could run it there when its kernel was released.
 func (r Reference) For(c *Command) Reference {
 	if r.Kernels < 6 {
 		return r

@@ -11,7 +11,7 @@ const (
 	BaseVersion Version = 5 // the oldest version, which stored jobs, snapshots and bills still name
 	// CustomVersion is version 7 with Custom, which stored jobs have.
 	CustomVersion Version = 8
-	// ArrayVersion is version 7 with the array kernels, which need a device that has float64.
+	// ArrayVersion is version 7 with GemmHalf and the array kernels. It needs a device that has float64.
 	ArrayVersion Version = 9
 	// WithCustom is added to a later version than CustomVersion if the run has own kernels, which providers may decline.
 	WithCustom    Version = 1 << 7
@@ -43,6 +43,14 @@ func RequireVersion6() {}
 
 // RequireVersion7 does nothing, because every new job has that version.
 func RequireVersion7() {}
+
+// RequireVersion9 makes the jobs of a module ask for ArrayVersion, which GemmHalf needs.
+func RequireVersion9() { link(NeedsArrayKernels) }
+
+// link keeps its argument in the binary, because the compiler cannot see that it is unused.
+//
+//go:noinline
+func link(string) {}
 
 // RequestedVersion returns the version that a new job of a module gets. That is LatestVersion if the module imports map
 // or launch, and has the array kernels if the module contains NeedsArrayKernels.

@@ -28,10 +28,7 @@ func (c *Client) askCheckable(
 			return wire.CheckableReply{No: true, Why: whyNoRoom}, nil
 		}
 	}
-	// Only the gateway can check inexact math. Its trace contains the results, so another provider could confirm them
-	// without doing the work.
-	gatewayOnly := r.Overflow < 0 || r.Verify && asksForInexactMath(r.Args)
-	q := wire.CheckableRequest{Job: preflightRequest(quote, body, wait), GatewayOnly: gatewayOnly}
+	q := wire.CheckableRequest{Job: preflightRequest(quote, body, wait), GatewayOnly: r.Overflow < 0}
 	return wire.CallAny(ctx, c.picker, ids, wire.Checkable, q)
 }
 
@@ -79,7 +76,7 @@ func (c *Client) CheckLimit(ctx context.Context, gateway record.NodeID) (wire.Ch
 func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body, f *Forecast) error {
 	rep, err := c.askCheckable(ctx, r, body, f.Refusal == nil && (r.mayExceedCheckers() || c.IsTeam()))
 	terms := c.terms(r, c.Gateway())
-	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
+	f.Inexact = terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
 	f.Check, f.CheckNote = terms.Check, rep.Why
 	f.HasParts = terms.HasParts() && !f.Inexact && !rep.No && (!r.Service || r.servesInParts() && !rep.ExceedsGateway)
 	switch {

@@ -2,22 +2,20 @@ package client
 
 import (
 	"context"
-	"strings"
 	"time"
 
-	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/sniff"
 	"idlemesh/mesh/wire"
 )
 
-// chooseExactness restricts a job that computes on a device to exact ones, unless it asks for inexact math or too few
-// exact devices match. The tenant signs that choice, so no provider can claim a tolerance for itself.
+// chooseExactness restricts a job that computes on a device to exact ones, unless too few of them match. The
+// tenant signs that choice, so no provider can claim a tolerance for itself.
 func (c *Client) chooseExactness(ctx context.Context, r *Request) {
 	isForced := r.Exact || r.Verify
 	// A job that never goes to the open market runs on the tenant's own nodes, whatever they are.
-	allowsInexact := asksForInexactMath(r.Args) || r.Overflow < 0
+	allowsInexact := r.Overflow < 0
 	if !r.Exact && (!sniff.UsesDevice(r.Module) || allowsInexact && !isForced) {
 		return
 	}
@@ -45,22 +43,6 @@ func (c *Client) awaitSelfTest(ctx context.Context, progress func(what string, d
 			progress("self-test", 0, 0)
 		}
 	}
-}
-
-// asksForInexactMath reports whether a module's arguments set the flag -math of the bundled modules to an inexact
-// value.
-func asksForInexactMath(args []string) bool {
-	math := kernel.ExactMath
-	for i, arg := range args {
-		name, value, hasValue := strings.Cut(arg, "=")
-		if !hasValue && i+1 < len(args) {
-			value = args[i+1]
-		}
-		if name == "-math" || name == "--math" {
-			_ = math.Set(value) // The module reports a wrong value.
-		}
-	}
-	return math != kernel.ExactMath
 }
 
 // matches reports whether enough nodes could run a request now or once they are free. An error counts as a match, and

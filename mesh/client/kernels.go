@@ -48,6 +48,9 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 			return err
 		}
 	}
+	if r.AsksForHalf() {
+		c.PreferHalf(ctx, r)
+	}
 	c.chooseExactness(ctx, r)
 	return nil
 }

@@ -94,7 +94,7 @@ func start() (stepper, error) {
 	var flags job.Flags
 	flags.Register(flag.CommandLine)
 	flag.Parse()
-	device := guest.Device{Math: flags.Math}
+	device := guest.Device{}
 	checking := guest.Checking()
 	var paths []string
 	err := fs.WalkDir(os.DirFS("/in"), ".", func(path string, d fs.DirEntry, err error) error {
@@ -115,8 +115,7 @@ func start() (stepper, error) {
 	if err != nil {
 		return nil, err
 	}
-	target := onnx.Target{Backend: guest.GPUBackend(), Kernels: guest.KernelVersion(),
-		Math: flags.Math, Precision: flags.Precision}
+	target := flags.Target(guest.GPUBackend(), guest.KernelVersion())
 	if checking != nil { // The commands must be those that the task's device got.
 		target.Backend = checking.Backend
 	}

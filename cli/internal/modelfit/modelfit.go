@@ -13,6 +13,7 @@ import (
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/serving/preflight"
 	"idlemesh/cli/internal/term"
+	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/client"
 )
 
@@ -48,6 +49,23 @@ func (f *Fitter) Check(t term.Terminal, j *fitting.Job) error {
 
 // Fit implements fitting.Fitter.
 func (f *Fitter) Fit(ctx context.Context, cl *client.Client, j *fitting.Job) error {
+	if err := f.fitLimits(ctx, cl, j); err != nil {
+		return err
+	}
+	asks, mayAsk := j.AsksForHalf(), false
+	if flags, _ := job.ParseFlags(j.Args); f.onnx != nil && flags.Autocast { // The runner reports wrong arguments.
+		asks = asks || f.onnx.asksForHalf
+		// A script can ask for 16 bits in any later message, and a job's version of the kernel table never changes.
+		mayAsk = f.onnx.tensorService != nil
+	}
+	if (asks || mayAsk) && !cl.PreferHalf(ctx, j.Request) && asks {
+		j.Warnings = append(j.Warnings, "16-bit matmuls compute in float32, because no matching node has version 9 of "+
+			"the kernel table; have the operator upgrade the nodes")
+	}
+	return nil
+}
+
+func (f *Fitter) fitLimits(ctx context.Context, cl *client.Client, j *fitting.Job) error {
 	if f.onnx != nil {
 		f.onnx.Job = j
 		if err := refuseUnused(onnxModule, j.Request); err != nil {

@@ -34,6 +34,7 @@ type onnxJob struct {
 	largestBatch  int          // the first dimension of the first input, in the samples that were traced
 	holdsOutputs  bool         // DeviceMemory includes kept checkpoints or returned tensors
 	stateFiles    uint64       // the outputs that a job with state needs, or zero
+	asksForHalf   bool         // the model has products in 16 bits
 	tensorService *tensorNeeds // nil unless the job runs the tensor service
 }
 
@@ -146,6 +147,7 @@ func (d *onnxJob) check(t term.Terminal) error {
 	if j.Model.NeedsArrayKernels() {
 		d.Needs.Features |= record.FeatureArrayKernels
 	}
+	d.asksForHalf = j.Model.AsksForHalf()
 	var problems problemList
 	shapes, sizes := problems.checkSamples(j)
 	if n := j.Count(); int(d.Shards) > n {

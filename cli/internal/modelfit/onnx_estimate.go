@@ -44,7 +44,7 @@ func (d *onnxJob) estimate(j *job.Job, shapes []int, problems *problemList) {
 		runs = slices.Repeat(runs, onnx.ScriptRuns)
 	}
 	flags, _ := job.ParseFlags(d.Args) // The runner reports wrong arguments.
-	targets := j.Model.Targets(flags.Math, flags.Precision)
+	targets := flags.Targets(j.Model)
 	if !exact { // Otherwise the memory must suffice on whichever device wins the auction.
 		targets = targets[:1]
 	}

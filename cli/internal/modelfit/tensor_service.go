@@ -86,7 +86,7 @@ func (d *onnxJob) estimateTensorService(open job.Opener) error {
 	}
 	defer j.Close()
 	flags, _ := job.ParseFlags(d.Args) // The runner reports wrong arguments.
-	target := j.Model.Targets(flags.Math, flags.Precision)[0]
+	target := flags.Targets(j.Model)[0]
 	requests, _, err := open(service.RequestsFile)
 	if err == nil {
 		d.tensorService.requests = uint64(requests.Size())

@@ -19,17 +19,10 @@ import (
 	"idlemesh/gpu/model/onnx/onnxtest"
 )
 
-// A relaxingDevice does for a session what guest.Device does in a module.
-type relaxingDevice struct {
-	*device.Session
-	math kernel.Math
-}
+// A sessionDevice is a session as the runner's device.
+type sessionDevice struct{ *device.Session }
 
-func (d relaxingDevice) Free(b kernel.Buffer) { _ = d.Session.Free(b) }
-
-func (d relaxingDevice) Submit(cmds []kernel.Command) (kernel.Event, error) {
-	return d.Session.Submit(d.math.Relax(cmds))
-}
+func (d sessionDevice) Free(b kernel.Buffer) { _ = d.Session.Free(b) }
 
 func normal(name string, deviation float64, shape ...int) onnx.Tensor {
 	n, r := 1, rand.New(rand.NewPCG(uint64(name[0]), 0))
@@ -59,7 +52,7 @@ func TestONNXOnShippedPTX(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		device := relaxingDevice{device.New(b, 0).Session(0, kernel.Reference{}), target.Math}
+		device := sessionDevice{device.New(b, 0).Session(0, kernel.Reference{})}
 		defer device.Close()
 		section := io.NewSectionReader(bytes.NewReader(file), 0, int64(len(file)))
 		model, err := onnx.Load(onnx.File{SectionReader: section}, nil)
@@ -70,20 +63,18 @@ func TestONNXOnShippedPTX(t *testing.T) {
 		check(err)
 		return outputs[0].Data
 	}
-	in, want := newInterpreter(t), infer(cpu.New(0), onnx.Target{})
-	for math, tolerance := range map[kernel.Math]float64{kernel.ExactMath: 0, kernel.HalfMath: 0x1p-8} {
+	in := newInterpreter(t)
+	for _, math := range []kernel.Math{kernel.ExactMath, kernel.HalfMath} {
 		b := in.open(t)
 		b.UseFastKernels(true)
-		got := infer(b, onnx.Target{Backend: "cuda", Math: math})
-		if err := selftest.Compare(got, want, tolerance); err != nil {
+		got := infer(b, onnx.Target{Backend: "cuda", Math: math, Kernels: kernel.LatestVersion})
+		want := infer(cpu.New(0), onnx.Target{Math: math, Kernels: kernel.LatestVersion})
+		if err := selftest.Compare(got, want, 0); err != nil {
 			t.Errorf("with %v math: %v", math, err)
 		}
 	}
-	log, err := os.ReadFile(in.log)
-	for _, name := range []string{"gemm_mma_f16", "attention_flash__64"} {
-		if !bytes.Contains(log, []byte("ran "+name)) {
-			t.Errorf("%s has not run: %v", name, err)
-		}
+	if log, err := os.ReadFile(in.log); !bytes.Contains(log, []byte("ran mma_half")) {
+		t.Errorf("mma_half has not run: %v", err)
 	}
 }
 

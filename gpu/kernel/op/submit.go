@@ -17,7 +17,6 @@ type Submitter interface {
 // also divides a Gemm, GemmFast or GemmF16 that exceeds a list by itself. The bits of a Gemm do not change.
 //
 // If the device refuses a list, the earlier ones still run. The error counts commands from the start of that list.
-// With kernel.HalfMath, submit a Winograd convolution as one list instead, so that its matmul stays in float32.
 func SubmitAll(device Submitter, cmds ...kernel.Command) (kernel.Event, error) {
 	split := kernel.MaxCommands
 	if len(cmds) <= kernel.MaxCommands {

@@ -41,18 +41,6 @@ func TestAttentionHasTheSameBitsOnEveryTarget(t *testing.T) {
 	}
 }
 
-func TestHalfMathDropsTheSameWeightsOnEveryBackend(t *testing.T) {
-	g := floatGraph("y = idlemesh.Attention x x x state args=query|key|value|noise dropout=0.5 causal=0 scale=1.0",
-		onnx.FromInt64("state", []int{3}, []int64{1, 2, 3}))
-	on := func(backend string) onnx.Tensor {
-		y, _ := runFor(t, onnx.Target{Backend: backend, Math: kernel.HalfMath, Kernels: 7}, g, random("x", 1, 2, 40, 4))
-		return y
-	}
-	if e := relativeError(t, on("cuda"), on("cpu")); !(e < 0.01) {
-		t.Errorf("the relative error is %g", e)
-	}
-}
-
 // Version 6 of the kernel table lacks sdpa, rotary and rmsnorm_back_data, so it computes the same with other kernels.
 func TestVersions6And7AgreeOnALayersGradients(t *testing.T) {
 	const settings = " scale=0.5 causal=1 dropout=0.0"

@@ -165,6 +165,9 @@ func Operators() []string { return ops.Names() }
 // NeedsArrayKernels reports whether the model computes with float64, as only a graph from PyTorch does.
 func (m *Model) NeedsArrayKernels() bool { return ops.UsesFloat64(m.source.Graph) }
 
+// AsksForHalf reports whether the model has nodes to which Target.Autocast applies.
+func (m *Model) AsksForHalf() bool { return ops.AsksForHalf(m.source.Graph) }
+
 // HasState reports whether each run depends on the earlier ones through the model's variables, as in training.
 func (m *Model) HasState() bool { return !m.IsScripted() && ops.HasState(m.source.Graph) }
 

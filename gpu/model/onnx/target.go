@@ -10,14 +10,16 @@ import (
 
 // A Target describes the device for which a session chooses and sizes its commands. The zero value suits a CPU.
 //
-// Every device can run the commands for every backend. With kernel.ExactMath, the backend changes the cost and the
-// memory of a run, but never its results.
+// Every device can run the commands for every backend. The backend changes the cost and the memory of a run, but
+// never its results.
 type Target struct {
 	// Backend is "cuda" or "opencl" for a GPU, as guest.GPUBackend returns it. Any other name stands for a CPU.
 	Backend string
-	// Math is the setting by which the session's Device relaxes commands, such as guest.Device.Math. With
-	// kernel.HalfMath on CUDA, convolutions and attention use the kernels that run on the tensor cores.
+	// Math, unless it is kernel.ExactMath, makes large linear layers and convolutions compute in 16 bits. Below version
+	// 9 of the kernel table they stay in float32.
 	Math kernel.Math
+	// Autocast is like Math for only those nodes of a graph from PyTorch that ask for 16 bits.
+	Autocast bool
 	// Kernels is the version of the device's kernel table, such as guest.KernelVersion. From version 6 on, quantized
 	// linear layers compute in int8, so their sums stay exact beyond 2^24. PyTorch's operators always need version 6.
 	// From version 7 on, their attention is one kernel, which rounds differently and draws other dropout.
@@ -29,34 +31,30 @@ type Target struct {
 
 // Targets returns one target for each way in which a session can run a model in float32.
 func Targets() []Target {
-	return []Target{{}, {Backend: "cuda"}, {Backend: "cuda", Math: kernel.HalfMath},
-		{Kernels: kernel.LatestVersion}, {Backend: "cuda", Kernels: kernel.LatestVersion},
-		{Backend: "cuda", Math: kernel.HalfMath, Kernels: kernel.LatestVersion}}
+	return []Target{
+		{}, {Backend: "cuda"}, {Kernels: kernel.LatestVersion}, {Backend: "cuda", Kernels: kernel.LatestVersion},
+	}
 }
 
 // Targets returns one target for each way in which a session can run this model with the given settings.
 func (m *Model) Targets(math kernel.Math, precision kernel.Precision) []Target {
 	all := []Target{
-		{Kernels: kernel.LatestVersion, Precision: precision},
-		{Kernels: kernel.LatestVersion, Precision: precision, Backend: "cuda"},
+		{Kernels: kernel.LatestVersion, Precision: precision, Math: math},
+		{Kernels: kernel.LatestVersion, Precision: precision, Math: math, Backend: "cuda"},
 	}
-	if math == kernel.HalfMath {
-		all = append(all, Target{Kernels: kernel.LatestVersion, Precision: precision, Backend: "cuda", Math: math})
+	if precision != kernel.Int8Precision && (math != kernel.ExactMath || m.AsksForHalf()) {
+		all = slices.Insert(all, 1, Target{Kernels: kernel.VersionWith(false, false), Backend: "cuda"})
 	}
 	switch graph := m.source.Graph; {
 	case precision == kernel.Int8Precision || m.NeedsArrayKernels():
 		return all
 	case ops.UsesVersion7(graph):
 		// With version 6, a GPU needs memory for large tiles of attention's scores. A CPU's are small.
-		return slices.Insert(all, 1, Target{Kernels: 6, Backend: "cuda", Math: math})
+		return slices.Insert(all, 1, Target{Kernels: 6, Backend: "cuda"})
 	case ops.IsFromPyTorch(graph): // Its operators need version 6.
 		return all
 	}
-	for _, t := range all {
-		t.Kernels = 0
-		all = append(all, t)
-	}
-	return all
+	return append(all, Target{}, Target{Backend: "cuda"})
 }
 
 func (t Target) newMachine(d Device) *machine.Machine {
@@ -76,5 +74,6 @@ func (t Target) configure(m *machine.Machine) {
 	m.Kernels = t.Kernels
 	m.Int8 = t.Precision == kernel.Int8Precision
 	m.GPU = t.Backend == "cuda" || t.Backend == "opencl"
-	m.TensorCores = t.Backend == "cuda" && t.Math == kernel.HalfMath
+	m.Half = t.Math != kernel.ExactMath
+	m.Autocast = t.Autocast
 }

@@ -2,6 +2,7 @@ package onnx_test
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 
 	"idlemesh/gpu/kernel"
@@ -43,7 +44,7 @@ func TestGPUsGetFewerCommandsAndTheSameBits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g, x := floatGraph(tc.code, weights...), random("x", tc.shape...)
 			want, onCPU := runFor(t, onnx.Target{}, g, x)
-			for _, target := range []onnx.Target{{Backend: "cuda"}, {Backend: "opencl", Math: kernel.HalfMath}} {
+			for _, target := range []onnx.Target{{Backend: "cuda"}, {Backend: "opencl"}} {
 				have, d := runFor(t, target, g, x)
 				if !bytes.Equal(have.Data, want.Data) {
 					t.Errorf("%+v: the result differs from a CPU's", target)
@@ -56,47 +57,61 @@ func TestGPUsGetFewerCommandsAndTheSameBits(t *testing.T) {
 	}
 }
 
-func TestHalfMathUsesTheKernelsOfTheTensorCores(t *testing.T) {
-	const (
-		padded   = "fill copy fill copy binary binary gemm_f16"
-		winograd = "winograd_input gemm_fast winograd_output"
-	)
+func TestHalfMathIsCloseToFloat32AndEqualOnEveryBackend(t *testing.T) {
 	weights := []onnx.Tensor{random("one", 64, 64, 1, 1), random("three", 128, 64, 3, 3), random("line", 128, 64, 3),
-		random("same", 64, 64, 3, 3), random("few", 8, 64, 1, 1), random("b", 64), random("c", 128), random("r", 64, 1, 1)}
+		random("same", 64, 64, 3, 3), random("few", 8, 64, 1, 1), random("b", 64), random("c", 128),
+		random("groups", 128, 64, 1, 1), random("w", 96, 64), random("thin", 96, 16)}
 	images := []int{2, 64, 13, 12}
 	for name, tc := range map[string]struct {
-		code    string
-		shape   []int
-		kernels string
+		code   string
+		shape  []int
+		isHalf bool
 	}{
-		"1×1":                {"y = Conv x one", images, "gemm_f16"},
-		"bias and ReLU":      {"v = Conv x one b; y = Relu v", images, "binary gemm_f16"},
-		"1×1 with a stride":  {"y = Conv x one strides=[2,2]", images, "binary gemm_f16"},
-		"3×3 with a stride":  {"y = Conv x three c strides=[2,2] pads=[1,1,1,1]", images, "binary " + padded},
-		"uneven and dilated": {"y = Conv x three dilations=[2,1] strides=[1,2] pads=[3,0,1,2]", images, padded},
-		"one axis":           {"y = Conv x line pads=[1,1]", []int{2, 64, 40}, "fill copy binary gemm_f16"},
-		"residual":           {"v = Conv x one b; a = Add x v; y = Relu a", images, "binary gemm_f16"},
-		"a broadcast addend": {"v = Conv x one; a = Add v r; y = Relu a", images, "gemm_f16 binary unary"},
-		"Winograd":           {"v = Conv x same pads=[1,1,1,1]; a = Add v x; y = Relu a", images, winograd + " add unary"},
-		"few filters":        {"y = Conv x few", images, "conv2d"},
-		"attention":          {selfAttention, []int{1, 70, 2, 64}, "attention_f16 binary"},
-		"batched attention":  {selfAttention, []int{3, 70, 2, 64}, "binary binary binary attention_f16 binary"},
-		"a small head":       {selfAttention, []int{1, 70, 2, 32}, "gemm_f16 softmax gemm_f16"},
-		"a mask": {heads + "s = MatMul q k; m = Add s b; p = Softmax m; y = MatMul p q", []int{1, 64, 2, 64},
-			"gemm_f16 add softmax gemm_f16"},
+		"1×1":                 {"y = Conv x one", images, true},
+		"1×1 on large images": {"y = Conv x one b", []int{2, 64, 20, 17}, true},
+		"1×1 in groups":       {"y = Conv x groups group=2", []int{1, 128, 20, 17}, true},
+		"bias and ReLU":       {"v = Conv x one b; y = Relu v", images, true},
+		"1×1 with a stride":   {"y = Conv x one strides=[2,2]", images, true},
+		"3×3 with a stride":   {"y = Conv x three c strides=[2,2] pads=[1,1,1,1]", images, true},
+		"uneven and dilated":  {"y = Conv x three dilations=[2,1] strides=[1,2] pads=[3,0,1,2]", images, true},
+		"one axis":            {"y = Conv x line pads=[1,1]", []int{2, 64, 40}, true},
+		"a layer":             {"v = MatMul x w; a = Add v b; y = Relu a", []int{2, 3, 96}, true},
+		"Winograd":            {"y = Conv x same pads=[1,1,1,1]", images, false},
+		"few filters":         {"y = Conv x few", images, false},
+		"a thin layer":        {"y = MatMul x thin", []int{2, 300, 96}, false},
+		"a step of decoding":  {"y = MatMul x w", []int{200, 1, 96}, false},
+		"attention":           {selfAttention, []int{1, 70, 2, 64}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g, x := floatGraph(tc.code, weights...), random("x", tc.shape...)
 			want, _ := runFor(t, onnx.Target{}, g, x)
-			have, d := runFor(t, onnx.Target{Backend: "cuda", Math: kernel.HalfMath}, g, x)
-			if err := compare(have, want, 1e-5, 1e-5); err != nil {
-				t.Error(err)
+			half := onnx.Target{Math: kernel.HalfMath, Kernels: kernel.LatestVersion}
+			have, d := runFor(t, half, g, x)
+			if e := relativeError(t, have, want); !(e < 0x1p-9) || strings.Contains(d.kernels(), "gemm_half") != tc.isHalf {
+				t.Errorf("the relative error is %g with the kernels %q", e, d.kernels())
 			}
-			d.commands = kernel.HalfMath.Relax(d.commands)
-			if d.kernels() != tc.kernels {
-				t.Errorf("kernels = %q, want %q", d.kernels(), tc.kernels)
+			half.Backend = "cuda"
+			if onGPU, _ := runFor(t, half, g, x); !bytes.Equal(onGPU.Data, have.Data) {
+				t.Error("a GPU's commands give other bits")
+			}
+			if old, _ := runFor(t, onnx.Target{Math: kernel.HalfMath, Kernels: 7}, g, x); !bytes.Equal(old.Data, want.Data) {
+				t.Error("version 7 does not compute in float32")
 			}
 		})
+	}
+}
+
+func TestOnlyAutocastInFloat32AppliesToMarkedNodes(t *testing.T) {
+	g := floatGraph("a = MatMul x w half=1; y = MatMul a w", random("w", 64, 64))
+	for target, want := range map[onnx.Target]string{
+		{}:               "gemm gemm",
+		{Autocast: true}: "gemm_half gemm",
+		{Autocast: true, Precision: kernel.Int8Precision}: "gemm gemm",
+	} {
+		target.Kernels = kernel.LatestVersion
+		if _, d := runFor(t, target, g, random("x", 5, 64)); d.kernels() != want {
+			t.Errorf("%+v: kernels = %q, want %q", target, d.kernels(), want)
+		}
 	}
 }
 

@@ -23,10 +23,8 @@ func Start(flags job.Flags) (*service.Service, error) {
 	if err != nil {
 		return nil, err
 	}
-	target := onnx.Target{
-		Backend: guest.GPUBackend(), Kernels: guest.KernelVersion(), Math: flags.Math, Precision: flags.Precision,
-	}
-	w, err := j.Model.NewWorkspace(target, guest.Device{Math: flags.Math})
+	target := flags.Target(guest.GPUBackend(), guest.KernelVersion())
+	w, err := j.Model.NewWorkspace(target, guest.Device{})
 	if err != nil {
 		return nil, err
 	}

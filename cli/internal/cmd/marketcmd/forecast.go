@@ -150,7 +150,7 @@ func (v forecastView) resultsText() string {
 	if !v.Inexact {
 		return ""
 	}
-	return "may differ between devices, because of -math or because no exact device matches; see --exact"
+	return "may differ between devices, because no exact device matches; see --exact"
 }
 
 // checksText warns of a job whose results may be paid without a check, even if they are drawn.

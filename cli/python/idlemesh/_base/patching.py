@@ -4,8 +4,9 @@ import functools
 import importlib.util
 import inspect
 import sys
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from importlib.machinery import ModuleSpec
 from typing import Any
 
@@ -33,6 +34,31 @@ def assign(owner: Any, name: str, value: Any, undo: ExitStack | None = None) -> 
     elif undo is not None:
         undo.callback(delattr, owner, name)
     setattr(owner, name, value)
+
+
+class SharedPatch:
+    """A change that is in place while any thread needs it."""
+
+    def __init__(self, apply: Callable[[ExitStack], None]) -> None:
+        """apply makes the change, and leaves its undoing on the stack."""
+        self._apply = apply
+        self._lock = threading.Lock()
+        self._users = 0
+        self._undo = ExitStack()
+
+    @contextmanager
+    def applied(self) -> Iterator[None]:
+        with self._lock:
+            self._users += 1
+            if self._users == 1:
+                self._apply(self._undo)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._users -= 1
+                if not self._users:
+                    self._undo.close()
 
 
 def overriding(**settings: Any) -> Callable[..., Any]:

@@ -71,7 +71,7 @@ def on_cpu(device: Any) -> Any:
 
 
 class OnCPU(TorchFunctionMode):
-    """Keeps every tensor on the CPU, and turns autocast off, because the mesh computes in float32."""
+    """Keeps every tensor on the CPU, and turns autocast off, because the mesh stores its results in float32."""
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}

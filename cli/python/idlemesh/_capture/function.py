@@ -12,6 +12,7 @@ import torch
 from .._base.errors import Unsupported
 from .._base.tree import Structure, flatten, is_tensor
 from .._ops.encoder import PADDING
+from .autocast import following_autocast
 from .environment import WhileRecording, compiling
 from .placeholder import Layout, refuse
 from .queries import Evaluator
@@ -111,7 +112,7 @@ class Tracer:
 
 @contextmanager
 def _recording(recorder: Recorder) -> Iterator[None]:
-    with compiling(True), PADDING.applied(), WhileRecording(recorder), recorder:
+    with compiling(True), PADDING.applied(), following_autocast(), WhileRecording(recorder), recorder:
         yield
 
 

@@ -616,8 +616,9 @@ class Recorder(TorchDispatchMode):
             return call, runs and signature.result_elements <= _MAX_DRAWN_ELEMENTS and len(signature.returned) == 1
         earlier, earlier_signature = self.random_calls[seed]
         is_noise = call.op.overloadpacket.__name__ in _NOISE and call.op is not aten.bernoulli_.Tensor
-        repeated = signature.call._replace(is_mixed=earlier_signature.call.is_mixed)  # The passes differ in that.
-        is_same_call = (earlier_signature.call, earlier_signature.operands) == (repeated, signature.operands)
+        first = earlier_signature.call
+        repeated = signature.call._replace(is_mixed=first.is_mixed, is_half=first.is_half)  # The passes differ in that.
+        is_same_call = (first, earlier_signature.operands) == (repeated, signature.operands)
         if not is_same_call or not is_noise:
             self._refuse("the random generator was set back, but the mesh cannot draw the same numbers again for")
         return call._replace(repeats=earlier), runs and earlier in self._draws

@@ -43,6 +43,8 @@ class Call(NamedTuple):
     """The index of an earlier call whose random numbers this one draws again."""
     is_mixed: bool = False
     """Whether the call is within autocast or a backward pass, where mixed precision may avoid 16-bit values."""
+    is_half: bool = False
+    """Whether autocast or a trainer has asked for 16 bits in the call, or in the one whose gradient it computes."""
 
 
 class Backward(NamedTuple):

@@ -29,6 +29,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from .._ops.aten import is_integer, name_of
 from .._ops.checks import check_arguments
 from .._ops.fake_results import fake_results
+from .autocast import asks_for_half
 from .dataflow import renumbered
 from .overlap import conflicts
 from .placeholder import Layout
@@ -48,6 +49,7 @@ from .recording import (
 
 SEED_LIMIT = 2**62  # The seed of each random call is below this bound.
 _DATA_DEPENDENT_TAGS = {torch.Tag.data_dependent_output, torch.Tag.dynamic_output_shape}
+_MIXED, _HALF = 1, 2
 _MAX_SIGNATURES = 100_000
 _backward_pass = torch._C._current_graph_task_id
 _enter_autocast, _leave_autocast = torch.autocast_increment_nesting, torch.autocast_decrement_nesting
@@ -55,8 +57,8 @@ _enter_autocast, _leave_autocast = torch.autocast_increment_nesting, torch.autoc
 CallKey = tuple[Hashable, ...]
 """Identifies a call's signature. It is flat, because hashing and comparing nested tuples would slow a script down.
 
-It has the operator's ID, the names of the keyword arguments, Call.is_mixed, and then these items for the arguments in
-their order:
+It has the operator's ID, the names of the keyword arguments, the bits of Call.is_mixed and Call.is_half, and then these
+items for the arguments in their order:
 
 - A tensor is a named tuple that describes it, usually its Layout.
 - A lifted number is its type, which is int or float.
@@ -91,7 +93,8 @@ class CallEncoder:
         # Autocast is turned off on the mesh, but its contexts still count their depth.
         _enter_autocast()
         is_in_autocast = _leave_autocast() > 0
-        key: list[Any] = [id(op), (), is_backward or is_in_autocast]  # Hashing an operator would call a Python function.
+        context = _MIXED * (is_backward or is_in_autocast) + _HALF * asks_for_half(is_backward)
+        key: list[Any] = [id(op), (), context]  # Hashing an operator would call a Python function.
         tensors: list[Any] = []
         scalars: list[float] = []
         if kwargs:
@@ -130,6 +133,7 @@ class CallEncoder:
 def _decode(op: Any, key: CallKey) -> tuple[Call, list[Any]]:
     """Returns the call that a key stands for, and the descriptions of its tensors."""
     names: Any = key[1]
+    context: Any = key[2]
     items = iter(key[3:])
     operands: list[Any] = []
     scalars = itertools.count()
@@ -146,7 +150,8 @@ def _decode(op: Any, key: CallKey) -> tuple[Call, list[Any]]:
 
     templates = tuple(map(template, items))
     end = len(templates) - len(names)
-    return Call(op, templates[:end], tuple(zip(names, templates[end:])), (), is_mixed=bool(key[2])), operands
+    kwargs = tuple(zip(names, templates[end:]))
+    return Call(op, templates[:end], kwargs, (), is_mixed=bool(context & _MIXED), is_half=context >= _HALF), operands
 
 
 class Signature:

@@ -116,6 +116,8 @@ class Header:
     """The name and the type of each tensor that the validation returns."""
     trace_format: int = 1
     """The way in which Position.traces is computed. Checksums of different formats cannot be compared."""
+    autocasts: bool = False
+    """Whether products compute in 16 bits where the step asks for them. A resumed run keeps this."""
 
     def encode(self) -> dict[str, Any]:
         return {name.replace("_", " "): value for name, value in vars(self).items()}

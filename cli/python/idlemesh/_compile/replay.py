@@ -78,7 +78,7 @@ def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool, rounds
 
     with torch.no_grad():
         examples = [*(Placeholder(x.layout, None) for x in inputs), torch.empty(slots.size, dtype=torch.float32)]
-        return trace(function, examples, recording.calls if rounds else None, narrows=not rounds)
+        return trace(function, examples, recording.calls, narrows=not rounds)
 
 
 def _may_round(recording: Recording, number: int) -> bool:

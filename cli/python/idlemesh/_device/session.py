@@ -16,6 +16,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook, register_op
 
 from .._base.errors import Error
 from .._base.patching import assign, wrap
+from .._capture.autocast import AUTOCAST_MODULES, asking_for_half, following_autocast, is_within_gpu_autocast
 from .._capture.state import before_tracing
 from .._client.jobs import Quote
 from .._format.precision import Precision
@@ -125,11 +126,9 @@ class Session:
         patch(torch.utils._device.DeviceContext, "__torch_function__", functools.partial(_with_default, functions))
         loading.keep_devices(self._undo)
         patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
-        autocast = _Autocast()
-        patch(torch.autocast, "__init__", _Autocast.create)
-        patch(torch.autocast, "__enter__", autocast.enter)
-        patch(torch.autocast, "__exit__", autocast.leave)
-        assign(PADDING, "is_autocast_enabled", lambda: autocast.is_enabled[-1], self._undo)
+        patch(torch.autocast, "__init__", lambda create, context, *_, **__: create(context, "cpu", None, False))
+        self._undo.enter_context(following_autocast())
+        assign(PADDING, "is_autocast_enabled", is_within_gpu_autocast, self._undo)
         self._undo.enter_context(PADDING.applied())
         patch(torch.inference_mode, "__enter__", _enter_without_gradients)
         patch(torch.inference_mode, "__exit__", lambda _, mode, *error: mode._plain.__exit__(*error))
@@ -205,6 +204,8 @@ class Session:
     def _call_module(self, call: Any, module: torch.nn.Module, *args: Any, **kwargs: Any) -> Any:
         """Calls a module. An outermost call may first move it to the device, and counts as a model call there."""
         dispatcher = self._dispatcher
+        if module in AUTOCAST_MODULES:
+            call = asking_for_half()(call)
         if dispatcher.step.model_depth:
             return call(module, *args, **kwargs)
         if id(module) not in self._placement.modules:
@@ -257,30 +258,6 @@ class Session:
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if any(isinstance(x, DeviceTensor) for group in optimizer.param_groups for x in group["params"]):
             self._dispatcher.end_step()
-
-
-class _Autocast(threading.local):
-    """Turns autocast off, but follows whether the script has asked for the GPU's."""
-
-    def __init__(self) -> None:
-        self.is_enabled = [False]
-
-    @staticmethod
-    def create(
-        create: Any, context: Any, /, device_type: str, dtype: Any = None, enabled: bool = True, *_: Any, **__: Any
-    ) -> None:
-        create(context, "cpu", None, False)
-        context._on_gpu = enabled if device_type == "cuda" else None
-
-    def enter(self, enter: Any, context: Any) -> Any:
-        asked = getattr(context, "_on_gpu", None)
-        self.is_enabled.append(self.is_enabled[-1] if asked is None else asked)
-        return enter(context)
-
-    def leave(self, leave: Any, /, *args: Any) -> Any:
-        if len(self.is_enabled) > 1:
-            self.is_enabled.pop()
-        return leave(*args)
 
 
 def _with_default(

@@ -63,7 +63,7 @@ class DeviceSignature(Signature):
         created = tuple(self.created) if self.route in (Route.QUEUE, Route.VIEW) else ()
         parts = call.args, call.kwargs, tuple(operands), created
         form = str(call.op), _without_integers(parts, integers)
-        self.form = _hash((form, call.is_mixed))
+        self.form = _hash((form, call.is_mixed, call.is_half))
         """A hash that is equal for calls that differ only in their integers."""
         self.integers = np.array(integers, np.int64)
         """The sizes, the strides and the other integers of the call and its tensors."""

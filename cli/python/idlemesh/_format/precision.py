@@ -25,11 +25,13 @@ _MAGNITUDES = (2.0**-10, 2.0**22)
 _CHUNK_BLOCKS = 1 << 12  # This many blocks are converted at a time, so that they stay in the CPU's cache.
 
 
-def runner_arguments(precision: str) -> list[str]:
-    """Returns the arguments that make the runner compute in a precision."""
+def runner_arguments(precision: str, autocasts: bool = True) -> list[str]:
+    """Returns the arguments that make the runner compute in a precision, and in 16 bits where a graph asks for them."""
     if precision not in ("float32", "int8"):
         raise InvalidInput(f"precision must be 'float32' or 'int8', not {precision!r}")
-    return ["-precision=int8"] if precision == "int8" else []
+    if precision == "int8":
+        return ["-precision=int8"]
+    return ["-autocast"] if autocasts else []
 
 
 def _suits_blocks(weight: Any) -> bool:

@@ -1,5 +1,7 @@
 """Gives the GPU to the libraries that would have chosen it, had they seen it, and shows their choice as CUDA's."""
 
+import inspect
+import os
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -31,8 +33,30 @@ def show_device(kind: Any, choose: Callable[[Any, Any], Any] = lambda _, device:
     kind.device = property(device, original.fset, doc=original.__doc__)
 
 
+def autocast_in(accelerator: Any) -> None:
+    """Makes an accelerator without mixed precision ask for 16 bits wherever one with it would use autocast."""
+    from .._capture.autocast import AUTOCAST_MODULES, asking_for_half
+
+    def prepare(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        model = original(*args, **kwargs)
+        AUTOCAST_MODULES.add(model)
+        return model
+
+    def autocast(_: Any, autocast_handler: Any = None) -> Any:
+        return asking_for_half(autocast_handler is None or autocast_handler.enabled)
+
+    wrap(accelerator, "prepare_model", prepare)
+    wrap(accelerator, "autocast", autocast)
+
+
 def patch_accelerate(module: Any) -> None:
-    wrap(module.Accelerator, "__init__", overriding(mixed_precision="no"))
+    def initialize(original: Callable[..., None], accelerator: Any, /, *args: Any, **kwargs: Any) -> None:
+        given = inspect.signature(original).bind(accelerator, *args, **kwargs).arguments.get("mixed_precision")
+        overriding(mixed_precision="no")(original, accelerator, *args, **kwargs)
+        if "16" in str(given or os.environ.get("ACCELERATE_MIXED_PRECISION")):
+            autocast_in(accelerator)
+
+    wrap(module.Accelerator, "__init__", initialize)
     module.PartialState.default_device = property(lambda _: gpu())
     show_device(module.Accelerator)
 

@@ -19,6 +19,7 @@ def patch_trainer(driver: Driver, module: Any) -> None:
     def initialize(original: Callable[..., None], trainer: Any, /, *args: Any, **kwargs: Any) -> None:
         original(trainer, *args, **_on_cpu(kwargs) | {"sync_batchnorm": False})
         _choose_device(trainer.strategy, kwargs)
+        _keep_16_bits(trainer.strategy.precision_plugin, kwargs.get("precision"))
         connect(driver, trainer)
 
     wrap(module.Trainer, "__init__", initialize)
@@ -28,9 +29,18 @@ def patch_fabric(module: Any) -> None:
     def initialize(original: Callable[..., None], fabric: Any, /, **kwargs: Any) -> None:
         original(fabric, **_on_cpu(kwargs))
         _choose_device(fabric.strategy, kwargs)
+        _keep_16_bits(fabric.strategy.precision, kwargs.get("precision"))
 
     wrap(module.Fabric, "__init__", initialize)
     show_device(module.Fabric)
+
+
+def _keep_16_bits(plugin: Any, precision: Any) -> None:
+    """Makes a plugin for float32 ask for 16 bits in its forward passes, if the script's precision has them."""
+    from .._capture.autocast import asking_for_half
+
+    if "16" in str(precision):
+        wrap(plugin, "forward_context", lambda _: asking_for_half())
 
 
 def _choose_device(strategy: Any, arguments: dict[str, Any]) -> None:
@@ -44,9 +54,11 @@ def connect(driver: Driver, trainer: Any) -> None:
     """Makes a trainer's public methods run on the mesh. It may have been made for a local GPU."""
     if trainer.world_size > 1:
         raise Unsupported("the mesh cannot honour several devices: pass devices=1, and raise accumulate_grad_batches")
-    if "16" in trainer.precision:
+    precision = trainer.precision
+    if "16" in precision:
         package = type(trainer.precision_plugin).__module__.partition(".plugins")[0]
         trainer.strategy.precision_plugin = importlib.import_module(f"{package}.plugins").Precision()
+        _keep_16_bits(trainer.precision_plugin, precision)
     if driver.attachment.dry_run:  # The sanity check's quote would end the script before the training's.
         trainer.num_sanity_val_steps = 0
     if driver.is_child:

@@ -7,10 +7,10 @@ from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .._format.precision import INT8_ADVICE
 from .driver import Driver
-from .library_devices import gpu, show_device
+from .library_devices import autocast_in, gpu, show_device
 from .substitutes import LIGER_NOTICE, notify_of_optimizer
 
-# These settings change only the speed or the precision of a local GPU.
+# These settings would make the trainer itself use features of a local GPU.
 _FOR_LOCAL_GPU = (
     "activation_offloading",
     "bf16",
@@ -53,7 +53,7 @@ def connect(driver: Driver, trainer: Any) -> None:
     """Makes a trainer's public methods run on the mesh. It may have been made for a local GPU."""
     _adapt_arguments(driver, trainer.args)
     _adapt_optimizer(driver, trainer)
-    _compute_in_float32(trainer)
+    _replace_mixed_precision(trainer)
     if getattr(trainer.model, "is_quantized", False):
         raise Unsupported(f"the mesh cannot honour quantization_config: {INT8_ADVICE}")
     if trainer.args.world_size > 1 or trainer.args.n_gpu > 1:
@@ -79,6 +79,8 @@ def _adapt_arguments(driver: Driver, arguments: Any) -> None:
     for name in _FOR_SEVERAL_GPUS:
         if getattr(arguments, name, None):
             raise Unsupported(f"the mesh cannot honour {name}: leave it out")
+    if arguments.bf16 or arguments.fp16:
+        arguments._asks_for_half = True
     for name in _FOR_LOCAL_GPU:
         value = getattr(arguments, name, None)
         if value:
@@ -111,11 +113,13 @@ def _adapt_optimizer(driver: Driver, trainer: Any) -> None:
     notify_of_optimizer(driver, name)
 
 
-def _compute_in_float32(trainer: Any) -> None:
-    """Turns off the mixed precision of an accelerator that exists already."""
+def _replace_mixed_precision(trainer: Any) -> None:
+    """Gives an accelerator that exists already the mesh's 16 bits in place of its own mixed precision."""
     if hasattr(trainer.args, "mixed_precision"):
         trainer.args.mixed_precision = "no"
     accelerator = trainer.accelerator
     accelerator.native_amp = False
     accelerator.scaler = None
     accelerator.state._mixed_precision = "no"
+    if getattr(trainer.args, "_asks_for_half", False):
+        autocast_in(accelerator)

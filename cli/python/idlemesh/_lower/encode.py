@@ -15,7 +15,7 @@ from .._capture.scalars import digest
 from .._format import onnx
 from .._ops.aten import Spec, arguments, inputs_of, live_nodes, name_of
 from .._ops.float64 import is_move, name_in_float64, touches_float64
-from .functional import CALL
+from .functional import CALL, HALF
 from .fusion import Program, fuse, operands_of
 
 SEED = "seed"  # This input has the job's seed and the step.
@@ -85,6 +85,8 @@ class _Encoder:
                 inputs += [(arg, self.operand(item, real, is_double)) for item in items]
             elif isinstance(value, (int, float, str, list, tuple)):  # Types are in "to", and devices do not matter.
                 attributes.setdefault(arg, float(value) if isinstance(value, int) and "float" in kind else value)
+        if node.meta.get(HALF):
+            attributes[HALF] = 1
         if torch.Tag.nondeterministic_seeded in op.tags:
             inputs.append((SEED, SEED))
             attributes["stream"] = next(self.streams)

@@ -18,6 +18,7 @@ from .._base.errors import Unsupported
 from .._ops.aten import Spec, aten, bind, name_of
 
 CALL = "call"  # Under this key, a node's meta has the index of the recorded call that has made it.
+HALF = "half"  # A product with a true value under this key in its meta may compute in 16 bits.
 
 _ALIASES = {"aten.alias", "aten.detach"}
 _RESHAPES = {"aten.view", "aten._unsafe_view", "aten._reshape_alias", "aten.squeeze", "aten.unsqueeze"}

@@ -14,7 +14,7 @@ from torch.fx import Node
 
 from .._ops.aten import Spec, aten, define, is_float32
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD
-from .functional import Builder
+from .functional import HALF, Builder
 from .norms import rewrite_norms
 from .patterns import Rewriter, has_shape, is_copy, match, operator_of, original, prune, replace, spec_of
 from .rounding import UNROUNDED
@@ -243,12 +243,19 @@ class _Rewriter(Rewriter):
         left = self._cast(scaled.args[0], spec_of(scaled).dtype)
         for view in reversed(views):
             left = self._add(spec_of(view), view.target, left, *view.args[1:], **view.kwargs)
-        replace(product, self._multiple(spec_of(product), (left, product.args[1]), scaled.args[1]))
+        replace(product, self._multiple(product, (left, product.args[1]), scaled.args[1]))
 
-    def _multiple(self, spec: Spec, operands: Sequence[Any], factor: float) -> Node:
-        """Adds a matmul that also multiplies by a number."""
-        unused = self._add(Spec(torch.Size(), spec.dtype), aten.zeros.default, [], dtype=spec.dtype)
-        return self._add(spec, aten.addmm.default, unused, *operands, beta=0, alpha=factor)
+    def _multiple(self, product: Node, operands: Sequence[Any], factor: float) -> Node:
+        """Adds a matmul like product that also multiplies by a number."""
+        dtype = spec_of(product).dtype
+        unused = self._add(Spec(torch.Size(), dtype), aten.zeros.default, [], dtype=dtype)
+        return self._addmm(product, unused, *operands, beta=0, alpha=factor)
+
+    def _addmm(self, product: Node, *args: Any, **factors: float) -> Node:
+        """Adds a matmul with the shape and the precision of product."""
+        node = self._add(spec_of(product), aten.addmm.default, *args, **factors)
+        node.meta[HALF] = product.meta.get(HALF)
+        return node
 
     def accumulate_product(self, node: Node) -> None:
         """Turns the sum of a tensor and a multiple of a matmul into a matmul that adds to the tensor in place."""
@@ -264,9 +271,9 @@ class _Rewriter(Rewriter):
         other: Any = node.args[1 - i]
         for first, own_factor, _ in rest:
             if own_factor != 1:
-                other = self._multiple(spec_of(first), first.args, own_factor)
+                other = self._multiple(first, first.args, own_factor)
         total = self._cast(self._view(other, spec.shape), spec.dtype)
-        self._replace(node, self._add(spec, aten.addmm.default, total, *product.args, alpha=factor))
+        self._replace(node, self._addmm(product, total, *product.args, alpha=factor))
 
 
 def _is_adapter(product: Node) -> bool:

@@ -14,6 +14,7 @@ from .._base.errors import Unsupported
 from .._capture.recording import Call
 from .._ops.aten import live_nodes
 from .assertions import add_checks, keep_alive
+from .half import mark_products
 from .layers import rewrite_layers
 from .lowering import REFUSAL, Lowering
 from .narrowing import narrow
@@ -59,8 +60,8 @@ def trace(
     The function returns a list of tensors or None. Nothing is computed, and the given tensors stay as they are. If a
     result depends on a call that the mesh cannot run, the function runs again, and that call raises Unsupported.
 
-    calls are the recorded calls that begin_call refers to. Without them, 16-bit results keep the precision of float32.
-    With narrows, float64 is computed as float32.
+    calls are the recorded calls that begin_call refers to. Without them or with narrows, 16-bit results keep the
+    precision of float32. With narrows, float64 is computed as float32 too, and a call that no result needs is dropped.
     """
     lowering = _lower(function, tensors, None, narrows)
     graph = lowering.builder.graph
@@ -69,7 +70,9 @@ def trace(
     if refused:
         _lower(function, tensors, min(refused), narrows)
         raise Unsupported("the mesh lacks an operator that the function does not call every time")
-    if calls is not None and not live.issuperset(lowering.fallible):
+    if calls is not None:
+        mark_products(graph, calls)
+    if calls is not None and not narrows and not live.issuperset(lowering.fallible):
         keep_alive(lowering.builder, _computable(graph, [node for node in lowering.fallible if node not in live]))
         live = live_nodes(graph)
     live = rewrite(lowering.builder, lowering.constants, live)
@@ -78,6 +81,6 @@ def trace(
             graph.erase_node(node)
     if narrows:
         narrow(graph)
-    with nullcontext() if calls is None else rounding(lowering.builder, calls):
+    with nullcontext() if calls is None or narrows else rounding(lowering.builder, calls):
         rewrite_layers(lowering.builder)
     return _LazyGraphModule(lowering.constants, graph)

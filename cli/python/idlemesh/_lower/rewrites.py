@@ -13,7 +13,7 @@ from torch.fx import Node
 from .._ops.aten import Spec, aten, inputs_of, is_float32, live_nodes, name_of
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD, GENERATOR_STATE
 from .._ops.cross_entropy import CROSS_ENTROPY, LINEAR_CROSS_ENTROPY
-from .functional import CALL, Builder
+from .functional import CALL, HALF, Builder
 from .rounding import is_narrowing
 from .static_values import static_value
 
@@ -179,6 +179,7 @@ class _Rewriter:
         with self._graph.inserting_before(loss):
             weight = add(specs[2], aten.t.default, transposed)
             fused = add(specs, LINEAR_CROSS_ENTROPY, x, weight, bias[0] if bias else None, *loss.args[1:])
+            fused.meta[HALF] = head.meta.get(HALF)
             items = [add(spec, operator.getitem, fused, i) for i, spec in enumerate(specs)]
         if 0 in results:
             results[0].replace_all_uses_with(items[0])

@@ -12,7 +12,7 @@ from torch.fx import Graph, GraphModule, Node
 from torch.fx._lazy_graph_module import _LazyGraphModule
 
 from .._ops.aten import Spec
-from .functional import CALL
+from .functional import CALL, HALF
 
 _NAMED = (torch.dtype, torch.layout, torch.memory_format)
 
@@ -45,7 +45,7 @@ def dumps(module: GraphModule) -> bytes:
     for node in module.graph.nodes:
         constant = getattr(module, node.target) if node.op == "get_attr" else None
         kwargs = list(node.kwargs.items())
-        meta = node.meta.get("val"), node.meta.get(CALL)
+        meta = node.meta.get("val"), node.meta.get(CALL), node.meta.get(HALF)
         rows.append(_encoded([node.op, node.name, node.target, node.args, kwargs, *meta, constant]))
     return zlib.compress(json.dumps(rows).encode(), 1)
 
@@ -82,10 +82,11 @@ def loads(data: bytes) -> GraphModule:
         return decoders[kind](content)
 
     for row in json.loads(zlib.decompress(data)):
-        op, name, target, args, kwargs, spec, call, constant = decoded(row)
+        op, name, target, args, kwargs, spec, call, is_half, constant = decoded(row)
         nodes[name] = graph.create_node(op, target, args, dict(kwargs), name)
         nodes[name].meta["val"] = spec
         nodes[name].meta[CALL] = call
+        nodes[name].meta[HALF] = is_half
         if constant is not None:
             constants[target] = constant
     return _LazyGraphModule(constants, graph)

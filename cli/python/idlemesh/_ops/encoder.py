@@ -4,40 +4,22 @@ That path skips the padded positions of an evaluation, and returns zeros for the
 """
 
 import functools
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
-from .._base.patching import wrap
+from .._base.patching import SharedPatch, wrap
 
 
-class _Patch:
+class _Patch(SharedPatch):
     """Keeps the patch for as long as any thread needs it. It changes no result of a thread without a mode."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._users = 0
-        self._undo = ExitStack()
+        super().__init__(lambda undo: wrap(nn.TransformerEncoder, "forward", functools.partial(_forward, self), undo))
         self.is_autocast_enabled: Callable[[], bool] = torch.is_autocast_enabled
         """Tells whether the caller is within the GPU's autocast, which rules the fast path out."""
-
-    @contextmanager
-    def applied(self) -> Iterator[None]:
-        with self._lock:
-            self._users += 1
-            if self._users == 1:
-                wrap(nn.TransformerEncoder, "forward", functools.partial(_forward, self), self._undo)
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._users -= 1
-                if not self._users:
-                    self._undo.close()
 
 
 PADDING = _Patch()

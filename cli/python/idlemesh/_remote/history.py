@@ -10,7 +10,7 @@ from .._client.jobs import MICROCREDITS, Job, JobStatus
 from .._format.contract import HELD_FILE, JOURNAL_FILE
 from .budget import MAX_JOBS
 from .service import end
-from .usage import RELEASE_LABEL, RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
+from .usage import AUTOCAST_LABEL, RELEASE_LABEL, RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
 
 OLD_RUN = "old_run"  # This is the code of the error for a run whose jobs have no journal.
 
@@ -43,7 +43,7 @@ def _jobs_of(run: str, limit: int) -> list[JobStatus]:
 def take_over(usage: Usage) -> list[JobStatus]:
     """Ends the run's jobs that are still running, and returns the statuses of all its jobs, newest first.
 
-    It also gives the usage those jobs and their price.
+    It also gives the usage those jobs, their price and their precision.
     """
     listed = _jobs_of(usage.id, MAX_JOBS)
     statuses = [end(Job(status["job"])) if status["ended"] is None else status for status in listed]
@@ -52,6 +52,7 @@ def take_over(usage: Usage) -> list[JobStatus]:
         spent = max(spent, int(_labels(status).get(SPENT_LABEL, 0))) + status["spent_ucr"]
     usage.jobs[:] = [status["job"] for status in reversed(statuses)]
     usage.spent = spent / MICROCREDITS
+    usage.autocasts = AUTOCAST_LABEL in _labels(statuses[0])
     usage.running.clear()
     return statuses
 

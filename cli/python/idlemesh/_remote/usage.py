@@ -23,6 +23,7 @@ RUN_PREFIX = "run-"
 RUN_LABEL = "idlemesh.script"  # This label holds the ID that all jobs of the run share.
 SPENT_LABEL = "idlemesh.spent"  # This label holds the microcredits of the run's earlier jobs, which may get erased.
 RELEASE_LABEL = "idlemesh.release"  # This label identifies the package, which decides what a script queues.
+AUTOCAST_LABEL = "idlemesh.autocast"  # The jobs of a run have this label if it computes in 16 bits where it asks to.
 
 # These are the parts of the free credits with which a job starts. The command's own leaves some for its children.
 _OWN_SHARE, _CHILDS_SHARE = 1 / 2, 1 / 16
@@ -54,6 +55,8 @@ class Usage:
     """The time for which the script has waited for quotes, the upload of its weights and a provider."""
     send_seconds: float = 0
     """The time for which the script was held up by sending its requests."""
+    autocasts: bool = True
+    """Whether products compute in 16 bits where the script asks for them. A run keeps this from its first job on."""
 
     def charge(self, status: JobStatus) -> None:
         """Adds the price of a job that has ended."""
@@ -85,7 +88,7 @@ class Submitter:
         if self._budget is not None:
             options["max_total"] = self._first_share(self._budget) / MICROCREDITS
         model, inputs = self._with_model(inputs)
-        command = jobs.submit_command(model, runner_arguments(self.precision), inputs, options)
+        command = jobs.submit_command(model, self._arguments(), inputs, options)
         job = Job(meshctl.query(*command)["job"])
         self.usage.jobs.append(job.id)
         self.is_exhausted = False
@@ -143,7 +146,10 @@ class Submitter:
 
     def quote(self, inputs: Mapping[str, PathLike]) -> Quote:
         model, inputs = self._with_model(inputs)
-        return jobs.quote(model, runner_arguments(self.precision), inputs=inputs, **self._next_options())
+        return jobs.quote(model, self._arguments(), inputs=inputs, **self._next_options())
+
+    def _arguments(self) -> list[str]:
+        return runner_arguments(self.precision, self.usage.autocasts)
 
     def _with_model(self, inputs: Mapping[str, PathLike]) -> tuple[Path, dict[str, PathLike]]:
         assert self.weights is not None, "Link.start comes first"
@@ -159,6 +165,8 @@ class Submitter:
         spent = round(self.usage.spent * MICROCREDITS)
         labels = labels_of(self._options) | {RUN_LABEL: self.usage.id, SPENT_LABEL: spent}
         labels[RELEASE_LABEL] = cache.package_key()
+        if self.usage.autocasts:
+            labels[AUTOCAST_LABEL] = 1
         if self._budget is not None:
             labels[SWEEP_LABEL] = self._budget.id
         options = {"timeout": "24h", **self._options, "label": labels}

@@ -38,7 +38,7 @@ from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
 from .._format.contract import DIVISION_FILE, METRIC_NAMES_OUTPUT, METRICS_OUTPUT, MODEL_FILE, Division
 from .._format.locations import NodeLocations
-from .._format.precision import Precision
+from .._format.precision import Precision, runner_arguments
 from .._format.table import SampleTable
 from .._format.tensors import output_names
 from .._lower.encode import Encoded
@@ -55,7 +55,7 @@ class TrainingJob:
     The files are in a temporary directory until the job is closed.
     """
 
-    def __init__(self, devices: int, precision: Precision, checks_gradients: bool) -> None:
+    def __init__(self, devices: int, precision: Precision, autocasts: bool, checks_gradients: bool) -> None:
         """With checks_gradients, a batch fails as soon as it makes a sum of gradients NaN, and not at its update."""
         self._checks_gradients = checks_gradients
         self.locations = NodeLocations()
@@ -69,6 +69,7 @@ class TrainingJob:
         self._devices = devices
         self._kept: list[str] = []  # These variables are saved even if no step uses them.
         self._precision = precision
+        self.arguments = runner_arguments(precision, autocasts)
         self._uses = Uses(directory)
         self._ranks = bytearray()  # This has the rank of each sample.
         self._streams = packed("q")  # This has the random stream of each sample.

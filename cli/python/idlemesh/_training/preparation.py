@@ -68,6 +68,7 @@ class Preparation:
         # These are the variables after the earlier jobs.
         self._carried: Mapping[str, Callable[[], Elements] | StateFile] | None = None
         self.resumed_job = checkpoint.job if checkpoint else ""
+        self.autocasts = checkpoint is None or checkpoint.header.autocasts
         self._saved: Header  # This is the header of the job that was saved last.
         # The first use of tracing sets these fields.
         self.schedule: Schedule
@@ -194,7 +195,7 @@ class Preparation:
     def new_job(self) -> TrainingJob:
         loop = self.loop  # The user's own step may repair its gradients before the update.
         checks_gradients = loop.is_train and loop.devices == 1
-        return TrainingJob(loop.devices, loop.precision, checks_gradients)
+        return TrainingJob(loop.devices, loop.precision, self.autocasts, checks_gradients)
 
     def fill(self, job: TrainingJob, is_full: Callable[[], bool] = bool) -> None:
         """Adds samples to a job until it is full or the run ends."""
@@ -270,6 +271,7 @@ class Preparation:
             tensors=list(schedule.returned.tensors.items()),
             is_last=schedule.is_finished,
             trace_format=TRACE_FORMAT,
+            autocasts=self.autocasts,
             first_batch=schedule.first_batch,
             generators=self._used_generators(header),
             types={name: str(v.dtype) for name, v in changed.items() if v.paths[0] in self._start.inherited},

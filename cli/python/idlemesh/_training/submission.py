@@ -62,7 +62,7 @@ def submit_job(preparation: Preparation, job: TrainingJob, labels: Mapping[str, 
     resumes = {RESUMES_LABEL: preparation.resumed_job} if preparation.resumed_job else {}
     overrides["label"] = {**labels, **labels_of(loop.options), **job.labels, **resumes}
     with job.locations.explaining():
-        submitted = submit(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, overrides))
+        submitted = submit(job.model, job.arguments, inputs=job.inputs, **_options(loop, overrides))
     preparation.locations.clear()
     preparation.locations.update(job.locations)
     return submitted.id
@@ -72,7 +72,7 @@ def quote_job(loop: Loop, job: TrainingJob) -> Quote:
     """Quotes a job that has been saved. The quote meters it on this machine, which no time limit may cut short."""
     options = _options(loop, {"timeout": None})
     with job.locations.explaining():
-        quoted = quote(job.model, runner_arguments(loop.precision), inputs=job.inputs, **options)
+        quoted = quote(job.model, job.arguments, inputs=job.inputs, **options)
     if not loop.stream:
         quoted = replace(quoted, refusal=_suggest_stream(quoted))
     return _unless_refused(loop, quoted)
@@ -103,7 +103,7 @@ def check_options(loop: Loop) -> Quote:
         raise InvalidInput("no_retention erases a run when it is loaded, so it cannot keep checkpoints")
     arguments = runner_arguments(loop.precision)
     # Metering must first compile the runner, but only the runner can tell whether the mesh has the kernels for int8.
-    with tiny_model(is_metered=bool(arguments)) as (model, inputs):
+    with tiny_model(is_metered=loop.precision == "int8") as (model, inputs):
         return _unless_refused(loop, quote(model, arguments, inputs=inputs, **_options(loop, {"pool": None})))
 
 

@@ -21,8 +21,6 @@ const (
 	// QuantizedLinear takes x, the scale and the zero point that quantize it to uint8, integer weights, their scale, their
 	// optional zero point and an optional bias.
 	QuantizedLinear = "fused MatMulInteger"
-	// ResidualConv is a Conv that adds its fourth input before the activation.
-	ResidualConv = "fused Conv"
 	// SiLU computes x·sigmoid(x).
 	SiLU = "fused SiLU"
 )
@@ -36,14 +34,12 @@ type rule struct {
 // Fuse replaces the decomposed forms of attention, normalisation and activations, and moves biases and activations
 // into the matmul or convolution before them. Shapes are unknown here, so each fused operator accepts every shape that
 // the original nodes would. Subgraphs are left to the caller.
-//
-// If residuals is set, a convolution also absorbs the addition after it, which may change the order of rounding.
-func (g *Graph) Fuse(vars int, c Constants, residuals bool) *Graph {
+func (g *Graph) Fuse(vars int, c Constants) *Graph {
 	m := &matcher{Constants: c, producer: make([]*Node, vars)}
 	g = g.bypassIdentities(vars, c)
 	// Epilogues come second, because they need the exact number of readers after the other fusions.
 	patterns := slices.Concat(m.activations(), m.norms(), m.attention(), m.quantized())
-	for _, rules := range [][]rule{patterns, m.epilogues(residuals)} {
+	for _, rules := range [][]rule{patterns, m.epilogues()} {
 		g, m.uses = g.Prune(vars)
 		for i, n := range g.Nodes {
 			if n.Out[0] == 0 {
@@ -164,12 +160,12 @@ func (m *matcher) quantized() []rule {
 	}
 }
 
-func (m *matcher) epilogues(residuals bool) []rule {
-	var bias, residual Var
+func (m *matcher) epilogues() []rule {
+	var bias Var
 	var inner *Node
 	linear := m.once(m.node(&inner, func(Var) bool {
 		return inner.Activation == 0 &&
-			slices.Contains([]string{"MatMul", "Gemm", "Conv", Linear, ResidualConv}, inner.Op)
+			slices.Contains([]string{"MatMul", "Gemm", "Conv", Linear}, inner.Op)
 	}))
 	activate := func(flag uint16) func() Node {
 		return func() Node {
@@ -179,13 +175,7 @@ func (m *matcher) epilogues(residuals bool) []rule {
 		}
 	}
 	isTanh := func(v Var) bool { return m.producer[v].Text("approximate", "") == "tanh" }
-	isPlain := func(v Var) bool { return len(m.producer[v].Attributes) == 0 } // An old Add may name an axis.
-	takesResidual := func(Var) bool { return residuals && inner.Op == "Conv" }
 	return []rule{
-		{both(m.op("Add", both(linear, takesResidual), bind(&residual)), isPlain), func() Node {
-			return Node{Op: ResidualConv, In: []Var{inner.Input(0), inner.Input(1), inner.Input(2), residual},
-				Attributes: inner.Attributes}
-		}},
 		{m.op("Add", both(linear, m.op("MatMul", bind(new(Var)), bind(new(Var)))), both(m.isVector, bind(&bias))),
 			func() Node { return Node{Op: Linear, In: []Var{inner.In[0], inner.In[1], bias}} }},
 		{m.op("Relu", linear), activate(kernel.FlagReLU)},

@@ -58,35 +58,51 @@ func (m *Machine) byChannel(c *kernel.Command, images *Value) *Value {
 	return m.inGroups(c, images.Move(0, 1), images.Len()/images.Dim(1))
 }
 
-// ConvOfBatch has the bits of Conv2D without a bias. Its matmuls span several images, which is faster if they are
-// small.
-func (m *Machine) ConvOfBatch(c kernel.Command, shape []int, x, filters *Value) *Value {
+// ConvKernel returns the block-scaled kernel for the matmuls of a convolution that asks for 16 bits, or zero if float32
+// is faster. The number of images does not matter.
+func ConvKernel(c kernel.Command) kernel.Op {
+	const (
+		minUnfoldedFilters = 128     // With fewer, copying the windows would take longer than the direct convolution.
+		maxUnfoldedLen     = 1 << 24 // limits the memory for the windows of one image
+	)
+	taps, windows := windowSizes(c.Params)
+	filters, depth := int(c.N/c.L), int(c.K/c.L)*taps
+	if min(filters, depth) < minHalfSide ||
+		taps > 1 && (filters < minUnfoldedFilters || int(c.K)*taps*windows > maxUnfoldedLen) {
+		return 0
+	}
+	return kernel.GemmHalf
+}
+
+// ConvOfBatch convolves without a bias, and in float32 has the bits of Conv2D. Its matmuls span several images, which
+// is faster if they are small. They use the kernel scaled unless that is zero, as do those of the gradients.
+func (m *Machine) ConvOfBatch(c kernel.Command, shape []int, x, filters *Value, scaled kernel.Op) *Value {
 	taps, windows := windowSizes(c.Params)
 	images, n := int(c.M), int(c.N)
 	out, filters := m.Empty(x.Type, int(c.L), n/int(c.L), images*windows), m.inGroups(&c, filters, filters.Len()/n)
 	for at, count := range m.Parts(images, int(c.K)*taps*windows, max(summedLen, m.TileLen())) {
 		columns := m.inGroups(&c, m.Unfold(x.Slice(0, at, count, 1), c.Params), count*windows)
-		m.MatMulInto(out.Slice(2, at*windows, count*windows, 1), filters, columns, Epilogue{})
+		m.MatMulInto(out.Slice(2, at*windows, count*windows, 1), filters, columns, Epilogue{Scaled: scaled})
 	}
 	return m.Reshape(m.Dense(m.Reshape(out, n, images, windows).Move(0, 1)), shape...)
 }
 
 // InputGradient returns the gradient of a convolution's input, which has the given shape.
-func (m *Machine) InputGradient(c kernel.Command, shape []int, gradient, filters *Value) *Value {
+func (m *Machine) InputGradient(c kernel.Command, shape []int, gradient, filters *Value, scaled kernel.Op) *Value {
 	if hasWinogradGradients(c) {
 		return m.winogradInputGradient(c, shape, gradient, filters)
 	}
 	taps, windows := windowSizes(c.Params)
 	out, transposed := m.Empty(gradient.Type, shape...), m.inGroups(&c, filters, filters.Len()/int(c.N)).Move(1, 2)
 	for at, count := range m.Parts(int(c.M), int(c.K)*taps*windows, max(summedLen, m.TileLen())) {
-		columns := m.MatMul(transposed, m.byChannel(&c, gradient.Slice(0, at, count, 1)), Epilogue{})
+		columns := m.MatMul(transposed, m.byChannel(&c, gradient.Slice(0, at, count, 1)), Epilogue{Scaled: scaled})
 		m.FoldInto(out.Slice(0, at, count, 1), columns, c.Params)
 	}
 	return out
 }
 
 // FilterGradient returns the gradient of a convolution's filters, which have the given shape.
-func (m *Machine) FilterGradient(c kernel.Command, shape []int, x, gradient *Value) *Value {
+func (m *Machine) FilterGradient(c kernel.Command, shape []int, x, gradient *Value, scaled kernel.Op) *Value {
 	if hasWinogradGradients(c) {
 		return m.Reshape(m.winogradFilterGradient(c, x, gradient), shape...)
 	}
@@ -95,7 +111,7 @@ func (m *Machine) FilterGradient(c kernel.Command, shape []int, x, gradient *Val
 	for at, count := range m.Parts(int(c.M), int(c.K)*taps*windows, summedLen) {
 		columns := m.inGroups(&c, m.Unfold(x.Slice(0, at, count, 1), c.Params), count*windows)
 		m.MatMulInto(m.inGroups(&c, out, out.Len()/int(c.N)), m.byChannel(&c, gradient.Slice(0, at, count, 1)),
-			columns.Move(1, 2), Epilogue{Accumulate: at > 0})
+			columns.Move(1, 2), Epilogue{Accumulate: at > 0, Scaled: scaled})
 	}
 	return out
 }

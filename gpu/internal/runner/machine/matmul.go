@@ -15,7 +15,8 @@ type Epilogue struct {
 	Bias       *Value  // one element for each column, or nil
 	Activation uint16  // kernel flag
 	Accumulate bool    // MatMulInto adds the old contents of its destination before the activation
-	Int8       bool    // the product computes in int8, as TakesInt8 has decided; it has no Alpha or Activation
+	// Scaled is the block-scaled kernel that computes the product, or zero. It allows no Alpha or Activation.
+	Scaled kernel.Op
 }
 
 // MatMul multiplies the matrices in the last two axes, and broadcasts over the others.
@@ -33,7 +34,7 @@ func (m *Machine) MatMul(a, b *Value, e Epilogue) *Value {
 	}
 	out := m.Empty(a.Type, shape...)
 	m.MatMulInto(out, a, b, e)
-	if math.Abs(float64(e.Alpha)) <= 1 && e.Bias == nil && e.Activation == 0 && !e.Int8 {
+	if math.Abs(float64(e.Alpha)) <= 1 && e.Bias == nil && e.Activation == 0 && e.Scaled == 0 {
 		return boundProduct(out, a, b, a.Dim(-1))
 	}
 	return out
@@ -79,7 +80,7 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 	if dst.Len() == 0 {
 		return
 	}
-	if !e.Int8 {
+	if e.Scaled == 0 {
 		b = m.prepackable(b)
 	}
 	r := dst.Rank() - 2
@@ -87,8 +88,8 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 		return m.Matrix(v).Expand(slices.Concat(dst.Shape[:r], v.Shape[v.Rank()-2:]))
 	}
 	a, b = expand(a), expand(b)
-	if e.Int8 {
-		m.matMulRotated(dst, a, b, e)
+	if e.Scaled != 0 {
+		m.matMulScaled(dst, a, b, e)
 		return
 	}
 	rows, columns, depth := dst.Dim(-2), dst.Dim(-1), a.Dim(-1)

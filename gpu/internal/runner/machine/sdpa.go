@@ -14,20 +14,25 @@ type SDPA struct {
 	// Mask is added to the scores. It is nil, or broadcasts to [batch, heads, queries, keys].
 	Mask           *Value
 	Causal         bool
+	Half           bool // the scores may compute in 16 bits
 	Scale, Dropout float32
 	// Seed sets the seed and the counter, unless Dropout is zero.
 	Seed Patch
 }
 
+func (a SDPA) hasHalfScores() bool { return a.Half && a.Query.Dim(3) >= minHalfSide }
+
 // SuitsSDPA reports whether the kernels can compute an attention, and gain from it. The answer decides the rounding and
-// the dropout. It therefore depends on the backend only if the job allows other rounding and has no dropout.
+// the dropout, so it must not depend on the backend.
 func (m *Machine) SuitsSDPA(a SDPA) bool {
-	if !m.Kernels.Has(kernel.SDPA) || m.TensorCores && a.Dropout == 0 {
+	if !m.Kernels.Has(kernel.SDPA) {
 		return false
 	}
 	q, k, v := a.Query, a.Key, a.Value
 	width := q.Dim(3)
-	return q.Dim(2) >= kernel.MinSDPATokens && k.Dim(2) <= kernel.MaxSDPARows &&
+	// In 16 bits, a short sequence must round like the start of a long one.
+	hasEnoughTokens := q.Dim(2) >= kernel.MinSDPATokens || a.hasHalfScores() && q.Dim(2) > 1
+	return hasEnoughTokens && k.Dim(2) <= kernel.MaxSDPARows &&
 		k.Dim(3) == width && v.Dim(3) == width && width <= kernel.MaxSDPAHead
 }
 
@@ -72,6 +77,9 @@ func (m *Machine) sdpaCommand(op kernel.Op, a SDPA) kernel.Command {
 	}
 	if a.Causal {
 		c.Flags |= kernel.Causal
+	}
+	if a.hasHalfScores() {
+		c.Flags |= kernel.HalfScores
 	}
 	parts := []*Value{swapHeads(a.Key), swapHeads(a.Value)}
 	if a.Mask != nil {

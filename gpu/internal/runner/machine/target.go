@@ -6,13 +6,12 @@ import "idlemesh/gpu/kernel"
 type Target struct {
 	// GPU asks for few and large commands. It changes no result.
 	GPU bool
-	// TensorCores says that the device relaxes Gemm and Attention to binary16, so that other kernels should give way to
-	// them. Results may then change by rounding.
-	TensorCores bool
 	// Kernels is the version of the kernel table that ONNX's operators may use.
 	Kernels kernel.Version
 	// Int8 makes large linear layers compute in int8.
 	Int8 bool
+	// Half asks for 16 bits in every node, and Autocast in those with the attribute half.
+	Half, Autocast bool
 }
 
 // TileLen returns the number of elements that a sequence of kernels should work on at a time. On a CPU they then stay
@@ -53,10 +52,10 @@ func (t Target) sdpaCommandFLOP() uint64 {
 	return kernel.MaxFLOP / 4
 }
 
-// rotatedCommandFLOP returns the most that one matmul in int8 may cost.
-func (t Target) rotatedCommandFLOP() int {
+// scaledCommandFLOP returns the most that one command of a block-scaled matmul may cost.
+func (t Target) scaledCommandFLOP(op kernel.Op) int {
 	if t.GPU {
-		return kernel.RotatedListFactor * kernel.MaxFLOP
+		return kernel.RotatedListFactor / op.IntegerBytes() * kernel.MaxFLOP
 	}
 	return kernel.MaxFLOP / 4
 }

@@ -82,22 +82,25 @@ func (c *call) convolution(x, filters, bias *value) *call {
 		intsAttribute("group", c.Int("groups", 1)))...)
 }
 
+// With more than smallImage pixels, one image fills a matmul's tiles well enough.
+const smallImage = 256
+
 func atenConvolution(c *call) *value {
-	const smallImage = 256 // With more pixels, one image fills a matmul's tiles well enough.
 	x, filters, bias, shape := c.arg("input"), c.arg("weight"), c.optionalArg("bias"), c.resultShape()
 	conv := c.convolution(x, filters, bias)
 	var y *value
 	if matrix := c.pointwiseFilters(x, filters); matrix != nil {
-		y = c.mixChannels(matrix, x)
+		y = c.mixChannels(matrix, x, kernel.GemmRotated)
 	} else if c.flag("transposed") { // This is the gradient of a convolution whose input and output are exchanged.
 		y = conv.inputGradient(shape, x, filters)
 	} else {
 		x, windows := conv.convInput(x, filters, bias)
 		command, _ := conv.convCommand(x, filters, windows, 0)
-		if len(windows) > 2 || x.Dim(0) < 2 || array.Count(shape[2:]) > smallImage || c.SuitsWinograd(command, filters) {
+		if len(windows) > 2 || x.Dim(0) < 2 || array.Count(shape[2:]) > smallImage || c.SuitsWinograd(command, filters) ||
+			c.convKernel(command) != 0 {
 			return conv.slide(x, filters, bias, windows, 0)
 		}
-		y = c.ConvOfBatch(command, shape, c.Dense(x), filters)
+		y = c.ConvOfBatch(command, shape, c.Dense(x), filters, 0)
 	}
 	if bias != nil {
 		y = c.Express(x0.Add(x1), y.Donate(), c.along(bias, y, 1))
@@ -128,7 +131,7 @@ func (c *call) forwardCommand(shape []int, out, filters *value) (command kernel.
 func (c *call) inputGradient(shape []int, gradient, filters *value) *value {
 	command, margins := c.forwardCommand(shape, gradient, filters)
 	padded := tabulate(len(shape), func(i int) int { return shape[i] + 2*margins[i] })
-	x := c.InputGradient(command, padded, c.Dense(gradient), filters)
+	x := c.InputGradient(command, padded, c.Dense(gradient), filters, c.convKernel(command))
 	for axis, margin := range margins {
 		x = x.Slice(axis, margin, shape[axis], 1)
 	}
@@ -140,7 +143,7 @@ func (c *call) filterGradient(x, gradient, filters *value) *value {
 	for axis, margin := range margins {
 		x = c.padAxis(x, axis, margin, margin, c.Literal(0))
 	}
-	return c.FilterGradient(command, filters.Shape, c.Dense(x), c.Dense(gradient))
+	return c.FilterGradient(command, filters.Shape, c.Dense(x), c.Dense(gradient), c.convKernel(command))
 }
 
 func convolutionBackward(c *call) []*value {
@@ -168,7 +171,7 @@ func convolutionBackward(c *call) []*value {
 func (c *call) gradientOfImages(conv *call, gradient *value) *value {
 	x, filters := conv.in(0), conv.in(1)
 	if matrix := c.pointwiseFilters(x, filters); matrix != nil {
-		return c.mixChannels(matrix.Move(0, 1), gradient)
+		return c.mixChannels(matrix.Move(0, 1), gradient, kernel.GemmRotated)
 	}
 	if !c.flag("transposed") {
 		return conv.inputGradient(x.Shape, gradient, filters)

@@ -86,17 +86,17 @@ func linearCrossEntropy(c *call) []*value {
 	if c.wants(2) {
 		gradWeight = c.Empty(array.Float32, weight.Shape...)
 	}
-	var isInt8 bool
+	var scaled kernel.Op
 	for _, isComputed := range []bool{true, gradX != nil, gradWeight != nil} {
 		if isComputed {
-			isInt8 = c.TakesInt8(x.Dim(0), weight.Move(0, 1))
+			scaled = c.layerKernel(x, weight.Move(0, 1))
 		}
 	}
 	for first, count := range c.Parts(x.Dim(0), 1, max(minLogitRows, maxLogits/classes)) {
 		rows := span{first, count}
 		logits := c.Empty(array.Float32, count, classes)
-		for block := range c.classBlocks(classes, isInt8) {
-			e := machine.Epilogue{Int8: isInt8}
+		for block := range c.classBlocks(classes, scaled) {
+			e := machine.Epilogue{Scaled: scaled}
 			if bias != nil {
 				e.Bias = block.of(bias, 0)
 			}
@@ -104,13 +104,13 @@ func linearCrossEntropy(c *call) []*value {
 		}
 		part, gradient := c.crossEntropy(logits.Donate(), rows.of(target, 0), wantsGradient)
 		loss = c.accumulate(loss, part)
-		for block := range c.classBlocks(classes, isInt8) {
+		for block := range c.classBlocks(classes, scaled) {
 			if gradX != nil {
-				e := machine.Epilogue{Accumulate: block.start > 0, Int8: isInt8}
+				e := machine.Epilogue{Accumulate: block.start > 0, Scaled: scaled}
 				c.MatMulInto(rows.of(gradX, 0), block.of(gradient, 1), block.of(weight, 0), e)
 			}
 			if gradWeight != nil {
-				e := machine.Epilogue{Accumulate: first > 0, Int8: isInt8}
+				e := machine.Epilogue{Accumulate: first > 0, Scaled: scaled}
 				c.MatMulInto(block.of(gradWeight, 0), block.of(gradient, 1).Move(0, 1), rows.of(x, 0), e)
 			}
 		}
@@ -123,10 +123,10 @@ func linearCrossEntropy(c *call) []*value {
 }
 
 // classBlocks yields the blocks of classes. Values that the loop's body creates last only for their iteration.
-func (c *call) classBlocks(classes int, isInt8 bool) iter.Seq[span] {
+func (c *call) classBlocks(classes int, scaled kernel.Op) iter.Seq[span] {
 	length := classBlockLen
-	if isInt8 { // Each block quantizes the other operand again, and the weights need no widening.
-		length *= 4
+	if scaled != 0 { // Each block quantizes the other operand again, and the weights need no widening.
+		length *= 4 / scaled.IntegerBytes()
 	}
 	return func(yield func(span) bool) {
 		for i := range c.Parts(ceilDiv(classes, length), 1, 1) {

@@ -5,6 +5,7 @@ import (
 
 	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
 )
 
 // A pointwise convolution is a linear layer for each pixel, so it can compute in int8. Wider filters stay in float32,
@@ -17,7 +18,7 @@ func (c *call) pointwiseFilters(x, filters *value) *value {
 	differs := func(list []int, from int) bool {
 		return slices.ContainsFunc(list, func(v int) bool { return v != from })
 	}
-	if n < 1 || x.Rank() != filters.Rank() || c.flag("transposed") || c.Int("groups", 1) != 1 ||
+	if c.isHalf || n < 1 || x.Rank() != filters.Rank() || c.flag("transposed") || c.Int("groups", 1) != 1 ||
 		differs(filters.Shape[2:], 1) || differs(c.spatial("stride", n, 1), 1) || differs(c.spatial("padding", n, 0), 0) {
 		return nil
 	}
@@ -37,8 +38,8 @@ func (c *call) pixels(images *value) *value {
 }
 
 // mixChannels multiplies the channels of each pixel by a matrix.
-func (c *call) mixChannels(matrix, images *value) *value {
-	return c.Reshape(c.MatMul(matrix, c.pixels(images), machine.Epilogue{Int8: true}),
+func (c *call) mixChannels(matrix, images *value, scaled kernel.Op) *value {
+	return c.Reshape(c.MatMul(matrix, c.pixels(images), machine.Epilogue{Scaled: scaled}),
 		with(images.Shape, 1, matrix.Dim(0))...)
 }
 
@@ -46,7 +47,8 @@ func (c *call) pointwiseFilterGradient(x, gradient, filters *value) *value {
 	out := c.Empty(array.Float32, filters.Dim(0), filters.Dim(1))
 	x, gradient = c.pixels(x), c.pixels(gradient)
 	for i := range x.Dim(0) {
-		c.MatMulInto(out, gradient.At(0, i), x.At(0, i).Move(0, 1), machine.Epilogue{Int8: true, Accumulate: i > 0})
+		e := machine.Epilogue{Scaled: kernel.GemmRotated, Accumulate: i > 0}
+		c.MatMulInto(out, gradient.At(0, i), x.At(0, i).Move(0, 1), e)
 	}
 	return c.Reshape(out, filters.Shape...)
 }

@@ -12,7 +12,7 @@ import (
 
 func fusedOperators() []operator {
 	return []operator{
-		single(graph.Attention, attention), single(graph.Linear, linear), single(graph.ResidualConv, residualConv),
+		single(graph.Attention, attention), single(graph.Linear, linear),
 		single(graph.QuantizedLinear, quantizedLinear),
 		single(graph.SiLU, func(c *call) *value { return c.activate(c.float(0).Donate(), kernel.FlagSiLU) }),
 	}
@@ -50,9 +50,6 @@ func attention(c *call) *value {
 	a.scale, a.divisor = a.absorb(a.q, c.optional(6), 1), a.absorb(a.q, c.optional(7), -1)
 	if !a.isRegular() {
 		return a.unfused()
-	}
-	if k, v := a.expand(a.k).Move(-1, -2), a.expand(a.v); a.mask == nil && c.SuitsFlash(a.q, k, v) {
-		return c.Flash(a.q, k, v, a.alpha)
 	}
 	if a.mask == nil || !c.flag("safe") {
 		return a.tiled()

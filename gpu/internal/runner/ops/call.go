@@ -16,6 +16,7 @@ type call struct {
 	program *Program
 	opset   int
 	inputs  []*value
+	isHalf  bool // large products compute in 16 bits
 }
 
 // optional returns input i, or nil if it is omitted.

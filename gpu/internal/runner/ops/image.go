@@ -108,17 +108,6 @@ func (c *call) convolve(x, filters, bias *value) *value {
 	return c.slide(x, filters, bias, windows, c.Activation)
 }
 
-func residualConv(c *call) *value {
-	filters, bias, residual := c.float(1), c.optional(2), c.float(3)
-	x, windows := c.convInput(c.float(0), filters, bias)
-	command, shape := c.convCommand(x, filters, windows, c.Activation)
-	if len(windows) <= 2 && slices.Equal(residual.Shape, shape) && !c.SuitsWinograd(command, filters) &&
-		c.SuitsIm2col(command) {
-		return c.Im2col(command, shape, x, filters, bias, residual)
-	}
-	return c.activate(c.add(c.slide(x, filters, bias, windows, 0).Donate(), residual).Donate(), c.Activation)
-}
-
 // convInput checks the operands of a convolution, and returns its input with the windows that slide over it.
 func (c *call) convInput(x, filters, bias *value) (*value, []window) {
 	groups := c.Int("group", 1)
@@ -148,8 +137,8 @@ func (c *call) slide(x, filters, bias *value, windows []window, activation uint1
 		command, shape := c.convCommand(x, filters, windows, activation)
 		// Winograd goes before the tensor cores, because it saves three quarters of the products and copies less.
 		switch winograd := c.SuitsWinograd(command, filters); {
-		case !winograd && c.SuitsIm2col(command):
-			return c.Im2col(command, shape, x, filters, bias, nil)
+		case !winograd && c.convKernel(command) != 0 && command.M > 0:
+			return c.activate(c.convolveInHalf(command, shape, x, filters, bias).Donate(), activation)
 		case !winograd:
 			return c.Conv2D(command, shape, x, filters, bias)
 		case activation == kernel.FlagReLU:

@@ -48,8 +48,10 @@ func (c *call) matmul(a, b *value) *value {
 // layerProduct returns the left operand and the epilogue with which a matmul computes alpha·a×b in the session's
 // precision. Batches of matrices on the right, as in attention, stay in float32.
 func (c *call) layerProduct(a, b *value, alpha float32) (*value, machine.Epilogue) {
-	if b.Rank() == 2 && c.TakesInt8(array.Count(a.Shape[:a.Rank()-1]), b) {
-		return c.scale(a, float64(alpha)), machine.Epilogue{Int8: true}
+	if b.Rank() == 2 {
+		if scaled := c.layerKernel(a, b); scaled != 0 {
+			return c.scale(a, float64(alpha)), machine.Epilogue{Scaled: scaled}
+		}
 	}
 	return a, machine.Epilogue{Alpha: alpha}
 }
@@ -60,7 +62,7 @@ func (c *call) affine(a, b, bias *value, alpha float32) *value {
 		(bias == nil || slices.Equal(bias.Shape, b.Shape[b.Rank()-1:])) {
 		a, e := c.layerProduct(a, b, alpha)
 		e.Bias = bias
-		if e.Int8 {
+		if e.Scaled != 0 {
 			return c.activate(c.MatMul(a, b, e).Donate(), c.Activation)
 		}
 		e.Activation = c.Activation

@@ -117,7 +117,7 @@ func Compile(m *machine.Machine, s Source) *Program {
 }
 
 func (p *Program) compile(g *graph.Graph) *routine {
-	g, _ = p.fold(g).Fuse(p.source.Vars, constants{p}, p.machine.TensorCores).Prune(p.source.Vars)
+	g, _ = p.fold(g).Fuse(p.source.Vars, constants{p}).Prune(p.source.Vars)
 	r := &routine{inputs: g.Inputs, outputs: g.Outputs}
 	for _, n := range g.Nodes {
 		s := step{Node: n, run: p.operators.find(n.Op)}
@@ -268,6 +268,7 @@ func (p *Program) execute(s *step) {
 	for i, v := range s.In {
 		c.inputs[i] = p.values[v]
 	}
+	c.isHalf = c.HasHalf() && (c.Half || c.Autocast && c.flag(halfAttribute))
 	mark := c.Mark()
 	c.CurrentNode = s.Name
 	// Releasing the inputs first lets the operator overwrite them. A subgraph still needs its captured values, though.

@@ -161,7 +161,8 @@ INLINE void multiply_slabs(global float *dst, global const float *bias, global f
   for (uint block = 0; block < slabs >> is_half; block++) {
     if (is_half) {
       float4 d[FRAGMENTS] = {0};
-      UNROLL for (uint i = 0; i < 2; i++) {
+#pragma nounroll
+      for (uint i = 0; i < 2; i++) {
         await_slab(&f, 2 * block + i, slabs, stages, scales);
         multiply_half_stage(d, stages + i * STAGED_QUADS, warp);
       }

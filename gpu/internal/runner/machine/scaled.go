@@ -5,6 +5,21 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
+// minHalfSide is the least width of a matrix that gains from 16 bits. Quantizing a thinner product, such as that of a
+// LoRA adapter, would take longer than the integers save.
+const minHalfSide = kernel.RotatedBlock
+
+// HasHalf reports whether a node that asks for 16 bits gets them. A job in int8 keeps float32 for its other products.
+func (m *Machine) HasHalf() bool { return m.Kernels.Has(kernel.GemmHalf) && !m.Int8 && !m.folding }
+
+// SuitsHalf reports whether the product of a layer's input a with the matrix b gains from 16 bits. The number of tokens
+// does not matter, so that further ones change no result. Only the gradient of the weights, which sums over the tokens,
+// has a transposed a.
+func SuitsHalf(a, b *Value) bool {
+	_, isTransposed, _ := a.leadingDimension()
+	return min(b.Dim(-1), b.Dim(-2)) >= minHalfSide && (!isTransposed || a.Dim(-2) >= minHalfSide)
+}
+
 // TakesInt8 reports whether the product of a linear layer's input, which has the given number of rows, with the matrix
 // b computes in int8. It does if m.Int8 is set, the product is large, and no constant is being computed (see Fold).
 //
@@ -35,9 +50,9 @@ func rotatedCost(rows int, b *Value) kernel.Cost {
 	return kernel.Cost{FLOP: 2 * m * n * k, Bytes: 4*m*n + ofFloat32*m*k + ofB*k*n}
 }
 
-// matMulRotated writes the product of a and b to dst, computing in int8. It is the path of MatMulInto for operands that
-// have the batch axes of dst.
-func (m *Machine) matMulRotated(dst, a, b *Value, e Epilogue) {
+// matMulScaled writes the product of a and b to dst with a block-scaled kernel. It is the path of MatMulInto for
+// operands that have the batch axes of dst.
+func (m *Machine) matMulScaled(dst, a, b *Value, e Epilogue) {
 	m.operand(a) // All parts share one float32 copy of a narrow weight.
 	for _, index := range array.Indices(dst.Shape[:dst.Rank()-2]) {
 		matrices := [...]*Value{dst, a, b}
@@ -46,20 +61,20 @@ func (m *Machine) matMulRotated(dst, a, b *Value, e Epilogue) {
 				matrices[j] = v.At(0, i)
 			}
 		}
-		m.multiplyRotated(matrices[0], matrices[1], matrices[2], e)
+		m.multiplyScaled(matrices[0], matrices[1], matrices[2], e)
 	}
 }
 
-// multiplyRotated halves the longest side of a product until it fits in a command. Each command quantizes its parts of
+// multiplyScaled halves the longest side of a product until it fits in a command. Each command quantizes its parts of
 // both operands, which costs least for a cube. The kernel's bits do not depend on the division.
-func (m *Machine) multiplyRotated(dst, a, b *Value, e Epilogue) {
+func (m *Machine) multiplyScaled(dst, a, b *Value, e Epilogue) {
 	rows, columns, depth := dst.Dim(0), dst.Dim(1), a.Dim(1)
 	longest := max(rows, columns, depth)
-	if depth <= kernel.FastRotatedDepth && rows*columns <= m.rotatedCommandFLOP()/(2*depth) {
-		m.emit(m.gemmRotated(dst, a, b, e))
+	if depth <= e.Scaled.FastDepth() && rows*columns <= m.scaledCommandFLOP(e.Scaled)/(2*depth) {
+		m.emit(m.gemmScaled(dst, a, b, e))
 		return
 	}
-	if depth > kernel.FastRotatedDepth {
+	if depth > e.Scaled.FastDepth() {
 		longest = depth
 	}
 	for i, half := range halve(longest) {
@@ -67,27 +82,27 @@ func (m *Machine) multiplyRotated(dst, a, b *Value, e Epilogue) {
 		part := e
 		switch longest {
 		case rows:
-			m.multiplyRotated(of(dst, 0), of(a, 0), b, part)
+			m.multiplyScaled(of(dst, 0), of(a, 0), b, part)
 		case columns:
 			if e.Bias != nil {
 				part.Bias = of(m.Reshape(e.Bias, columns), 0)
 			}
-			m.multiplyRotated(of(dst, 1), a, of(b, 1), part)
+			m.multiplyScaled(of(dst, 1), a, of(b, 1), part)
 		default:
 			if i == 0 {
 				part.Bias = nil
 			} else {
 				part.Accumulate = true
 			}
-			m.multiplyRotated(dst, of(a, 1), of(b, 0), part)
+			m.multiplyScaled(dst, of(a, 1), of(b, 0), part)
 		}
 	}
 }
 
-// gemmRotated returns the command for one product. It reads narrow weights as they are if their rows are whole blocks.
-func (m *Machine) gemmRotated(dst, a, b *Value, e Epilogue) kernel.Command {
+// gemmScaled returns the command for one product. It reads narrow weights as they are if their rows are whole blocks.
+func (m *Machine) gemmScaled(dst, a, b *Value, e Epilogue) kernel.Command {
 	c := m.gemm(dst, a, b, Epilogue{Bias: e.Bias})
-	c.Op = kernel.GemmRotated
+	c.Op = e.Scaled
 	if e.Accumulate {
 		c.Flags |= kernel.AddTo
 	}

@@ -1,0 +1,56 @@
+package ops
+
+import (
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/graph"
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
+)
+
+// halfAttribute marks a node whose products may compute in 16 bits: a layer, an attention or a convolution.
+const halfAttribute = "half"
+
+// AsksForHalf reports whether g has a node that may compute in 16 bits.
+func AsksForHalf(g *graph.Graph) (found bool) {
+	g.Walk(func(n *graph.Node) { found = found || n.Int(halfAttribute, 0) != 0 })
+	return found
+}
+
+// layerKernel returns the block-scaled kernel for the product of a layer's input with a matrix, or zero for float32.
+// It must be called once for each product; see TakesInt8. A step of decoding has one token in each sequence, and is
+// bound by the time to read the weights, so it gains nothing from 16 bits.
+func (c *call) layerKernel(a, b *value) kernel.Op {
+	isDecoding := a.Rank() > 2 && a.Dim(-2) == 1
+	switch {
+	case c.isHalf && !isDecoding && machine.SuitsHalf(a, b):
+		return kernel.GemmHalf
+	case c.TakesInt8(array.Count(a.Shape[:a.Rank()-1]), b):
+		return kernel.GemmRotated
+	}
+	return 0
+}
+
+// convKernel is like layerKernel for the matmuls of a convolution.
+func (c *call) convKernel(command kernel.Command) kernel.Op {
+	if !c.isHalf {
+		return 0
+	}
+	return machine.ConvKernel(command)
+}
+
+// convolveInHalf runs a Conv2D command as matmuls in 16 bits. Each window is quantized alone, so the division into
+// products changes no bit.
+func (c *call) convolveInHalf(command kernel.Command, shape []int, x, filters, bias *value) *value {
+	var y *value
+	w, one := command.Window(), [2]int{1, 1}
+	if w.Kernel == one && w.Stride == one && command.L == 1 && array.Count(shape[2:]) > smallImage {
+		y = c.mixChannels(c.Reshape(filters, filters.Dim(0), filters.Dim(1)), x, kernel.GemmHalf)
+	} else {
+		command.Flags = 0
+		y = c.ConvOfBatch(command, shape, c.Dense(x), filters, kernel.GemmHalf)
+	}
+	if bias != nil {
+		y = c.Express(x0.Add(x1), y.Donate(), c.along(bias, y, 1))
+	}
+	return y
+}
