@@ -110,9 +110,9 @@ def _leave(leave: Callable[..., Any], /, *args: Any) -> Any:
     return leave(*args)
 
 
-def _recomputation_settings(settings: Callable[..., Any], /, *args: Any) -> Any:
+def _recomputation_settings(settings: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Makes activation checkpointing repeat a forward pass with the precision that it has had."""
-    return tuple(of_device and of_device | {"asks": _SCOPES.open[-1]} for of_device in settings(*args))
+    return tuple(of_device and of_device | {"asks": _SCOPES.open[-1]} for of_device in settings(*args, **kwargs))
 
 
 def _patch(undo: ExitStack) -> None:
