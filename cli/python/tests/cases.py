@@ -16,6 +16,16 @@ def own_loss(model, batch):
     return model(**batch).loss
 
 
+def autocast_loss(model, batch):
+    with torch.autocast("cpu", torch.bfloat16):
+        return own_loss(model, batch)
+
+
+def loss_and_options(precision):
+    """Returns the loss function and the options of a run in float32, int8 or half."""
+    return (autocast_loss, {}) if precision == "half" else (own_loss, {"precision": precision or "float32"})
+
+
 def images(size, classes=4):
     return lambda: (torch.randn(4, 3, size, size), torch.randint(classes, (4,)))
 

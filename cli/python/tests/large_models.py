@@ -1,7 +1,8 @@
 """Trains the shapes of large models on a null GPU of 24 GB, with default flags: python large_models.py CASE...
 
-A case that ends in :int8, such as bert_base:int8, trains in that precision. Each prints the host's CPU time for an
-unchecked step and its estimated speed on some GPUs, which needs Go, ptxas and nvdisasm.
+A case that ends in :int8, such as bert_base:int8, trains in that precision, and one in :half under autocast.
+Each prints the host's CPU time for an unchecked step and its estimated speed on some GPUs, which needs Go, ptxas and
+nvdisasm.
 
 The language models' weights are zeros, apart from one element that keeps the mesh from storing them as one. For the
 case llama_8b, the default quota needs 85 GB of free disk space. With 50 GB, set GATEWAY_FLAGS=--quota=20GiB.
@@ -20,7 +21,7 @@ import numpy as np
 import peft
 import torch
 import transformers as T
-from cases import own_loss
+from cases import loss_and_options
 from processes import Mesh
 from test_null_gpu import GPU, build_null_gpu, typical_step
 
@@ -95,19 +96,20 @@ def create(mesh, *flags):
     mesh.await_providers(1)
 
 
-def train(case, steps=STEPS, **options):
+def train(case, steps=STEPS, precision=None, **options):
+    loss_of, of_precision = loss_and_options(precision)
     model, batches = case(), [batch_for(case)] * steps
     optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad])
 
     def step(batch):
-        loss = own_loss(model, batch)
+        loss = loss_of(model, batch)
         loss.backward()
         torch.nn.utils.clip_grad_norm_(model.parameters(), 1)
         optimizer.step()
         optimizer.zero_grad()
         return {"loss": loss}
 
-    return idlemesh.loop(step, batches, state=[model, optimizer], compare=False, **options)
+    return idlemesh.loop(step, batches, state=[model, optimizer], compare=False, **of_precision, **options)
 
 
 def print_estimate(launches, tokens):

@@ -1,7 +1,8 @@
-"""Compares training in int8 with float32 on trained weights and a real text: quality.py TEXT_FILE [CASE...]
+"""Compares training in int8 and in 16 bits with float32 on a real text: quality.py TEXT_FILE [CASE[:PRECISION]...]
 
-Both runs of a seed have the same initial weights, batches and dropout. Eager PyTorch measures the validation loss in
-float32, on the last tenth of the text. The script fails if a case with trained weights misses its limit.
+The precision is int8 or half, and both by default. All runs of a seed have the same initial weights, batches and
+dropout. Eager PyTorch measures the validation loss in float32, on the last tenth of the text. The script fails if a
+case with trained weights misses its limit.
 """
 
 import copy
@@ -12,13 +13,14 @@ import idlemesh
 import peft
 import torch
 import transformers as T
-from cases import own_loss
+from cases import loss_and_options, own_loss
 from processes import temporary_mesh
 
 SMOLLM, DISTILBERT = "HuggingFaceTB/SmolLM2-135M-Instruct", "distilbert/distilbert-base-uncased"
 MINILM = "sentence-transformers/all-MiniLM-L6-v2"
 SEEDS = 1, 2, 3
-MIN_FALL, MIN_SHARE, MIN_COSINE = 0.1, 0.95, 0.999
+MIN_FALL, MIN_COSINE = 0.1, 0.999
+MIN_SHARES = {"int8": 0.95, "half": 0.995}
 
 
 def split(tokens, length, rows, steps, held_out):
@@ -70,31 +72,31 @@ def validation_loss(model, batches):
     return sum(own_loss(model.eval(), batch).item() for batch in batches) / len(batches)
 
 
-def trained_loss(model, rate, batches, validation, **options):
+def trained_loss(model, rate, batches, validation, precision, seed):
+    loss, options = loss_and_options(precision)
     model = copy.deepcopy(model).train()
     optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad], rate)
     scheduler = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, len(batches))
-    options |= {"scheduler": scheduler, "clip_grad_norm": 1, "compare": False, "audit": "none"}
-    run = idlemesh.train(model, own_loss, optimizer, batches, **options)
+    options |= {"scheduler": scheduler, "clip_grad_norm": 1, "compare": False, "audit": "none", "seed": seed}
+    run = idlemesh.train(model, loss, optimizer, batches, **options)
     run.wait()
     idlemesh._client.meshctl.run("job", "erase", run.id)  # The states would fill the quota.
     return validation_loss(model, validation)
 
 
-def compare_training(case, text):
+def compare_training(case, text, precisions):
     passed = True
     for seed in SEEDS:
         torch.manual_seed(seed)
         model, *rest = case(text)
-        before = validation_loss(model, rest[-1])
-        plain, int8 = (trained_loss(model, *rest, seed=seed, precision=name) for name in ("float32", "int8"))
-        fall, share = 1 - plain / before, (before - int8) / (before - plain)
-        print(
-            f"{case.__name__}, seed {seed}: {before:.4f} falls by {fall:.1%} to {plain:.4f} in float32, "
-            f"and to {int8:.4f} in int8, which is {share:.1%} of that fall",
-            flush=True,
-        )
-        passed &= case is scratch or fall >= MIN_FALL and share >= MIN_SHARE
+        before, plain = validation_loss(model, rest[-1]), trained_loss(model, *rest, "float32", seed)
+        fall = 1 - plain / before
+        print(f"{case.__name__}, seed {seed}: {before:.4f} falls by {fall:.1%} to {plain:.4f} in float32", flush=True)
+        for precision in precisions:
+            loss = trained_loss(model, *rest, precision, seed)
+            share = (before - loss) / (before - plain)
+            print(f"  and to {loss:.4f} in {precision}, which is {share:.2%} of that fall", flush=True)
+            passed &= case is scratch or fall >= MIN_FALL and share >= MIN_SHARES[precision]
     return passed
 
 
@@ -114,13 +116,18 @@ def compare_embeddings(text):
     return bool(cosines.min() >= MIN_COSINE)
 
 
+def compare(argument, text):
+    name, _, precision = argument.partition(":")
+    if name == "embeddings":
+        return compare_embeddings(text)
+    case = {case.__name__: case for case in (lora, distilbert, scratch)}[name]
+    return compare_training(case, text, [precision] if precision else MIN_SHARES)
+
+
 def main(path, *names):
-    text, cases = Path(path).read_text(), {case.__name__: case for case in (lora, distilbert, scratch)}
+    text = Path(path).read_text()
     with temporary_mesh("--cpu-memory=4GiB"):
-        results = [
-            compare_embeddings(text) if name == "embeddings" else compare_training(cases[name], text)
-            for name in names or ("embeddings", *cases)
-        ]
+        results = [compare(name, text) for name in names or ("embeddings", "lora", "distilbert", "scratch")]
     return 0 if all(results) else 1
 
 

@@ -1,4 +1,6 @@
-"""Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE[:int8]...]]
+"""Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE[:PRECISIONS]...]]
+
+The precisions are float32, int8 or half, with commas between them. Their jobs alternate.
 
 The jobs run on a separate provider. Checks are off, since they would repeat a job on the same cores. A step's time is
 the mean over 65 seconds of the progress that the tenant sees. That includes a snapshot, even of a large state,
@@ -20,7 +22,7 @@ import idlemesh
 import peft
 import torch
 import transformers as T
-from cases import own_loss
+from cases import loss_and_options, own_loss
 from processes import Mesh, until
 
 THREADS, WARM_UP, SECONDS = 2, 2, 65
@@ -71,7 +73,7 @@ def peak_of_workers(node):
 def time_eager(name):
     """Returns the median seconds of a step, and the peak memory of this process."""
     torch.set_num_threads(THREADS)
-    (model, optimizer, batch), seconds = CASES[name.partition(":")[0]](), []
+    (model, optimizer, batch), seconds = CASES[name](), []
     for _ in range(WARM_UP + 4):
         start = time.perf_counter()
         own_loss(model, batch).backward()
@@ -87,13 +89,13 @@ def await_step(job, step):
     return time.perf_counter(), done
 
 
-def time_job(name, provider, eager_seconds):
+def time_job(name, precision, provider, eager_seconds):
     """Returns the mean seconds of a step, the seconds until the first has ended, and the largest worker's peak."""
-    name, _, precision = name.partition(":")
+    loss, options = loss_and_options(precision)
     model, optimizer, batch = CASES[name]()
     steps = WARM_UP + round(2.2 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
     called = time.perf_counter()
-    run = idlemesh.train(model, own_loss, optimizer, [batch] * steps, precision=precision or "float32", audit="none")
+    run = idlemesh.train(model, loss, optimizer, [batch] * steps, audit="none", **options)
     job = idlemesh.Job(run.id)
     wait = await_step(job, 1)[0] - called
     start, first = await_step(job, WARM_UP)
@@ -104,17 +106,18 @@ def time_job(name, provider, eager_seconds):
     return (end - start) / (last - first), wait, peak_of_workers(provider)
 
 
-def compare(name, rounds, directory):
-    """Yields each round's seconds for a step on the mesh and in PyTorch, both peaks of memory, and the wait."""
+def compare(case, rounds, directory):
+    """Yields each job's precision, its seconds for a step and PyTorch's, both peaks of memory, and the wait."""
+    name, _, precisions = case.partition(":")
     with closing(Mesh(directory)) as mesh, ProcessPoolExecutor(1, get_context("spawn"), max_tasks_per_child=1) as eager:
         os.environ["IDLEMESH_HOME"] = str(directory / "tenant")
         mesh.create()
         mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=2GiB", "--task-memory=4GiB")
         after = eager.submit(time_eager, name).result()
-        for _ in range(rounds):
-            seconds, wait, peak = time_job(name, mesh.nodes["provider"].pid, after[0])
+        for precision in (precisions or "float32").split(",") * rounds:
+            seconds, wait, peak = time_job(name, precision, mesh.nodes["provider"].pid, after[0])
             before, after = after, eager.submit(time_eager, name).result()
-            yield seconds, (before[0] + after[0]) / 2, peak, after[1], wait
+            yield precision, seconds, (before[0] + after[0]) / 2, peak, after[1], wait
 
 
 def main(rounds="3", *names):
@@ -122,10 +125,10 @@ def main(rounds="3", *names):
     print("| case | ms, mesh / PyTorch | speed ratio | peak MiB, mesh / PyTorch | memory ratio | s to step 1 |")
     for name in names or CASES:
         with tempfile.TemporaryDirectory() as directory:
-            for ours, theirs, our_peak, their_peak, wait in compare(name, int(rounds), Path(directory)):
+            for precision, ours, theirs, our_peak, their_peak, wait in compare(name, int(rounds), Path(directory)):
                 speed = f"{ours * 1e3:.0f} / {theirs * 1e3:.0f} | {theirs / ours:.2f}"
                 memory = f"{our_peak} / {their_peak} | {our_peak / their_peak:.2f}"
-                print(f"| {name} | {speed} | {memory} | {wait:.0f} |", flush=True)
+                print(f"| {name.partition(':')[0]} in {precision} | {speed} | {memory} | {wait:.0f} |", flush=True)
 
 
 if __name__ == "__main__":

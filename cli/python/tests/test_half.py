@@ -1,0 +1,245 @@
+"""Tests that asking for 16 bits gives the 16-bit product. tests/half_errors.py measures it on trained models."""
+
+import copy
+from contextlib import nullcontext
+
+import idlemesh
+import pytest
+import torch
+import torch.nn.functional as F
+import transformers as T
+from eager import billed_flop, relative_error
+from launching import run_on_mesh
+from torch import nn
+from torch.utils.checkpoint import checkpoint
+
+
+def precision_of(got, want):
+    """Names the precision that has the relative error of a result. That of bfloat16 would be about 3e-3."""
+    error = relative_error([torch.as_tensor(got)], [torch.as_tensor(want)])
+    assert error < 2.5e-3
+    return "half" if error > 5e-5 else "float32"
+
+
+class Probe(nn.Module):
+    """Has one product of each kind. None of their results or gradients depends on another's."""
+
+    def __init__(self):
+        super().__init__()
+        names = "layer", "recomputed", "disabled", "outside", "decoding", "weighted"
+        self.layers = nn.ModuleDict({name: nn.Linear(64, 64, bias=False) for name in names})
+        self.thin = nn.Linear(64, 16, bias=False)
+        self.convolution = nn.Conv2d(64, 128, 3, stride=2, bias=False)
+        self.transposed = nn.ConvTranspose2d(128, 64, 2, stride=2, bias=False)
+        self.queries = nn.Parameter(torch.randn(1, 1, 96, 64))
+
+    def forward(self, x, device="cpu"):
+        layers, images = self.layers, x.T.reshape(1, 64, 8, 12)
+        with torch.autocast(device, torch.bfloat16) if device else nullcontext():
+            results = {
+                "layer": layers.layer(x),
+                "recomputed": checkpoint(lambda x: layers.recomputed(x).sin(), x, use_reentrant=False),
+                "decoding": layers.decoding(x[:, None].sin()),
+                "weighted": x[:64].softmax(1) @ layers.weighted.weight.sin(),
+                "thin": self.thin(x),
+                "convolution": self.convolution(images),
+                "transposed": self.transposed(torch.cat([images, -images], 1)),
+                "queries": F.scaled_dot_product_attention(self.queries, x[None, None], x[None, None]),
+            }
+            with torch.autocast(device, enabled=False) if device else nullcontext():
+                results["disabled"] = layers.disabled(x)
+        return results | {"outside": layers.outside(x)}
+
+
+IN_HALF = {"layer", "recomputed", "convolution", "transposed", "queries"}
+
+
+def loss_of(results):
+    return sum((y * torch.arange(y.numel()).view(y.shape).sin()).sum() for y in results.values())
+
+
+def with_half(got, want):
+    return {name for name in want if precision_of(got[name], want[name]) == "half"}
+
+
+def gradients_of(model):
+    return {name.split(".")[-2:][0]: p.grad for name, p in model.named_parameters()}
+
+
+def expected(model, x):
+    model = copy.deepcopy(model)
+    results = model(x, None)
+    loss_of(results).backward()
+    return results, gradients_of(model)
+
+
+@torch.no_grad()
+def test_map_within_autocast_rounds_layers_convolutions_and_attention():
+    model, x = Probe().eval(), torch.randn(96, 64)
+    assert with_half(*idlemesh.map(model, [x]), model(x, None)) == IN_HALF
+
+
+@pytest.mark.parametrize("device", ["cpu", "cuda"])
+def test_loop_gives_a_gradient_the_precision_of_its_forward_call(device, recwarn):
+    model, x = Probe(), torch.randn(96, 64)
+    _, want = expected(model, x)
+
+    def step(batch):
+        loss_of(model(batch, device)).backward()
+
+    run = idlemesh.loop(step, [x], state=[model])
+    assert billed_flop(run.wait()) == run.quote.kernel_flop
+    assert with_half(gradients_of(model), want) >= IN_HALF and not recwarn
+    assert with_half(gradients_of(model), want).isdisjoint({"disabled", "outside", "thin"})
+
+
+PROBING = """
+import json, torch
+from test_half import Probe, expected, gradients_of, loss_of, with_half
+model, x = Probe(), torch.randn(96, 64)
+want = expected(model, x)
+model.cuda()
+results = model(x.cuda(), "cuda")
+loss = loss_of(results)
+print(loss.item())  # The backward pass then has a graph of its own.
+loss.backward()
+got = {name: y.cpu() for name, y in results.items()}, {name: g.cpu() for name, g in gradients_of(model).items()}
+json.dump([sorted(with_half(*pair)) for pair in zip(got, want)], open("result.json", "w"))
+"""
+
+
+def test_script_within_autocast_rounds_both_passes(tmp_path):
+    outcome = run_on_mesh(tmp_path, PROBING)
+    assert outcome.code == 0, outcome.stderr
+    results, gradients = map(set, outcome.result)
+    assert results == IN_HALF and gradients >= IN_HALF and gradients.isdisjoint({"disabled", "outside", "thin"})
+
+
+LAYER = """
+import json, torch
+torch.manual_seed(0)
+x, y = torch.randn(2, 64, 64)
+
+class Model(BASE):
+    def __init__(self):
+        super().__init__()
+        self.layer = torch.nn.Linear(64, 64)
+    def forward(self, x, labels):
+        return {"loss": (self.layer(x) * labels).sum()}
+    def training_step(self, batch):
+        return self(*batch)["loss"]
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters(), 1)
+
+model = Model()
+want = model.layer.weight.detach().numpy() - y.numpy().T @ x.numpy()
+"""
+STEP = """
+model, optimizer = PREPARE(model, model.configure_optimizers())
+BACKWARD(model(x.cuda(), y.cuda())["loss"])
+optimizer.step()
+"""
+FRAMEWORKS = {
+    "Trainer": """
+import transformers as T
+arguments = T.TrainingArguments("out", max_steps=1, per_device_train_batch_size=64, max_grad_norm=0, bf16=ASKS)
+rows = [{"x": a, "labels": b} for a, b in zip(x, y)]
+T.Trainer(model, arguments, train_dataset=rows, optimizers=(model.configure_optimizers(), None)).train()
+""",
+    "Lightning": """
+L.Trainer(max_steps=1, precision="bf16-mixed" if ASKS else None).fit(model, torch.utils.data.DataLoader(list(zip(x, y)), 64))
+""",
+    "Accelerate": """
+import accelerate
+accelerator = accelerate.Accelerator(mixed_precision="fp16" if ASKS else None)
+PREPARE, BACKWARD = accelerator.prepare, accelerator.backward
+"""
+    + STEP,
+    "Fabric": """
+fabric = L.Fabric(precision="16-mixed" if ASKS else None)
+PREPARE, BACKWARD = fabric.setup, fabric.backward
+"""
+    + STEP,
+}
+
+
+@pytest.mark.parametrize("asks", [True, pytest.param(False, marks=pytest.mark.campaign("trainers"))])
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_flag_of_a_trainer_asks_for_16_bits(framework, asks, tmp_path):
+    start = f"import lightning as L\nASKS, BASE = {asks}, L.LightningModule\n"
+    end = 'json.dump([model.layer.weight.tolist(), want.tolist()], open("result.json", "w"))'
+    outcome = run_on_mesh(tmp_path, start + LAYER + FRAMEWORKS[framework] + end)
+    assert outcome.code == 0, outcome.stderr
+    assert precision_of(*outcome.result) == ("half" if asks else "float32")
+
+
+def llama(dtype):
+    sizes = {"vocab_size": 256, "hidden_size": 128, "intermediate_size": 256, "num_hidden_layers": 2}
+    return T.LlamaForCausalLM(T.LlamaConfig(**sizes, num_attention_heads=2, use_cache=False)).to(dtype).eval()
+
+
+class Autocast(nn.Module):
+    def __init__(self, model):
+        super().__init__()
+        self.model = model
+
+    def forward(self, **inputs):
+        with torch.autocast("cpu"):
+            return self.model(**inputs).logits
+
+
+@torch.no_grad()
+def test_later_tokens_and_padding_change_no_earlier_bit():
+    model, ids = llama(torch.float32), torch.randint(256, (1, 200))
+    other = torch.cat([ids[:, :20], torch.randint(256, (1, 180))], 1)
+    batches = [{"input_ids": x, "attention_mask": torch.ones_like(x)} for x in (ids, other, ids[:, :20], ids[:, :70])]
+    batches.append({"input_ids": other, "attention_mask": (torch.arange(200) < 20).long()[None]})
+    first, *others = idlemesh.map(Autocast(model), batches)
+    assert precision_of(first, model(ids).logits) == "half"
+    assert all(torch.equal(logits[:, :20], first[:, :20]) for logits in others)
+
+
+@torch.no_grad()
+def test_only_a_job_in_float32_is_quoted_in_int8_too():
+    def work(dtype):
+        model, x = nn.Linear(2048, 2048, dtype=dtype), torch.zeros(2048, 2048, dtype=dtype)
+        return idlemesh.map(model, [x]).quote.by_precision
+
+    assert work(torch.float32) and not work(torch.bfloat16) and not work(torch.float16)
+
+
+@torch.no_grad()
+def test_generate_reads_a_prompt_in_16_bits_if_the_weights_have_them():
+    def quote(dtype):
+        return idlemesh.generate(llama(dtype), [torch.randint(256, (1, 128))], max_new_tokens=2).quote
+
+    assert quote(torch.float32).by_precision and not quote(torch.bfloat16).by_precision
+
+
+@torch.no_grad()
+def test_infinities_and_nans_reach_only_their_own_rows():
+    x = torch.randn(4, 64)
+    x[1, 0], x[2, 63], x[3, 5] = torch.inf, torch.nan, 1e30
+    (y,) = idlemesh.map(nn.Linear(64, 64).bfloat16(), [x.bfloat16()], compare=False)
+    assert y.isfinite().sum(1).tolist() == [64, 0, 0, 64]
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_run_that_has_begun_in_float32_stays_in_it(monkeypatch):
+    def run(model, **options):
+        def step(x):
+            with torch.autocast("cpu"):
+                model.total += model(x).detach()
+
+        return idlemesh.loop(step, [x], state=[model], **options)
+
+    model, x = nn.Linear(64, 64), torch.randn(8, 64)
+    model.register_buffer("total", torch.zeros(8, 64))
+    with monkeypatch.context() as earlier_release:
+        never = property(lambda _: False, lambda *_: None)
+        earlier_release.setattr("idlemesh._training.preparation.Preparation.autocasts", never, raising=False)
+        first = run(model)
+    run(model, resume=first).wait()
+    assert precision_of(model.total, 2 * model(x)) == "float32"
+    run(model, resume=run(model)).wait()
+    assert precision_of(model.total, 4 * model(x)) == "half"
