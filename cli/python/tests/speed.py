@@ -26,6 +26,7 @@ from cases import loss_and_options, own_loss
 from processes import Mesh, until
 
 THREADS, WARM_UP, SECONDS = 2, 2, 65
+MAX_RATIO = 6  # A job that is faster than this ends early, which understates its speed.
 
 
 def resnet18():
@@ -93,7 +94,7 @@ def time_job(name, precision, provider, eager_seconds):
     """Returns the mean seconds of a step, the seconds until the first has ended, and the largest worker's peak."""
     loss, options = loss_and_options(precision)
     model, optimizer, batch = CASES[name]()
-    steps = WARM_UP + round(2.2 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
+    steps = WARM_UP + round(MAX_RATIO * SECONDS / eager_seconds)
     called = time.perf_counter()
     run = idlemesh.train(model, loss, optimizer, [batch] * steps, audit="none", **options)
     job = idlemesh.Job(run.id)

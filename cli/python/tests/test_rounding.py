@@ -133,6 +133,14 @@ def test_gradients_pass_through_float16_without_loss_scaling():
     torch.testing.assert_close(model[0].weight, want, rtol=0.01, atol=0.01)
 
 
+def test_cast_within_autocast_rounds_if_it_is_read_in_another_type():
+    def errors(x):
+        with torch.autocast("cpu"):
+            return torch.stack([x - x.bfloat16(), x - x.bfloat16().T.float().T, (x.bfloat16() == x).float()])
+
+    torch.testing.assert_close(*run({"errors": (errors, torch.randn(64, 64))}), rtol=0, atol=0)
+
+
 def test_sum_of_squares_within_autocast_does_not_overflow():
     def mean_square(x):
         half = x.half()

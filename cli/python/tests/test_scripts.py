@@ -9,7 +9,15 @@ from pathlib import Path
 
 import pytest
 from campaigns import published
+from half_errors import BERT, VIT
 from quality import DISTILBERT, MINILM, SMOLLM
+
+OPTICKS = "testdata/Isaac.Newton-Opticks.txt"
+
+
+def from_go(name):
+    """Returns the path of a file in Go's own source."""
+    return Path(subprocess.check_output(["go", "env", "GOROOT"], text=True).strip(), "src", name)
 
 
 def run_script(name, *args):
@@ -33,15 +41,21 @@ def test_drawn_architectures_generate():
 
 @pytest.mark.campaign("pytorch-models")
 @pytest.mark.parametrize(("case", "model"), [("embeddings", MINILM), ("distilbert", DISTILBERT), ("scratch", None)])
-def test_int8_keeps_the_quality_of_float32(case, model):
+def test_int8_and_16_bits_keep_the_quality_of_float32(case, model):
     if model:
         published(model)
-    goroot = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
-    run_script("quality.py", Path(goroot, "src/testdata/Isaac.Newton-Opticks.txt"), case)
+    run_script("quality.py", from_go(OPTICKS), case)
 
 
 @pytest.mark.campaign("pytorch-models")
-def test_lora_in_int8_keeps_the_quality_of_float32(tmp_path):
+@pytest.mark.parametrize(("case", "model"), [("smollm2", SMOLLM), ("bert", BERT), ("vit", VIT)])
+def test_16_bits_are_closer_to_float32_than_autocast(case, model):
+    published(model)
+    run_script("half_errors.py", from_go(OPTICKS), from_go("image/testdata/video-001.png"), case)
+
+
+@pytest.mark.campaign("pytorch-models")
+def test_lora_in_int8_and_16_bits_keeps_the_quality_of_float32(tmp_path):
     """SmolLM2 has too little to learn from plain prose, so it gets a part of Webster's dictionary of 1913."""
     published(SMOLLM)
     if subprocess.run(["apt-get", "download", "-q", "dict-gcide"], cwd=tmp_path, check=False).returncode != 0:

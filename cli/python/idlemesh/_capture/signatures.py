@@ -93,7 +93,7 @@ class CallEncoder:
         # Autocast is turned off on the mesh, but its contexts still count their depth.
         _enter_autocast()
         is_in_autocast = _leave_autocast() > 0
-        context = _MIXED * (is_backward or is_in_autocast) + _HALF * asks_for_half(is_backward)
+        context = _MIXED | _HALF if asks_for_half(is_backward) else _MIXED * (is_backward or is_in_autocast)
         key: list[Any] = [id(op), (), context]  # Hashing an operator would call a Python function.
         tensors: list[Any] = []
         scalars: list[float] = []

@@ -4,7 +4,8 @@ The result of each recorded call is rounded, as in PyTorch. These values are not
 
 - a value within a decomposition or a fused layer, which PyTorch's own kernels keep in float32 too;
 - a value that only moves elements which are rounded already;
-- a value that stays within autocast or the backward pass, unless a cast has made it.
+- a value that stays within autocast or the backward pass, unless a cast has made it and a call reads it in another
+  type.
 
 Such a cast keeps the range of float32. PyTorch avoids overflow and underflow there with autocast's float32 operators
 and a scaled loss, and the mesh has neither.
@@ -73,9 +74,10 @@ def rounding(builder: Builder, calls: Sequence[Call]) -> Iterator[None]:
         use = _Use.NONE
         for reader in node.users:
             use |= _use_by(reader, node, mixed) | moved.get(reader, _Use.NONE)
+        is_cast = node.meta[CALL] in casts and (bool(use) or node.meta[CALL] not in mixed)
         if _is_move(node):
             moved[node] = use
-        elif use is _Use.VISIBLE or node.meta[CALL] in casts:
+        elif use is _Use.VISIBLE or is_cast:
             _round(builder, node, keeps_range=_Use.LEAVES_CALL not in use)
         elif _Use.LEAVES_CALL in use:
             node.meta[UNROUNDED] = True
