@@ -65,7 +65,7 @@ func TestLargeTasksAreChecked(t *testing.T) {
 				}
 				r, _ := adding(10, 10, 20*time.Second)
 				if len(tc.checkers) > 0 { // The job would otherwise wait for one of these exact nodes.
-					r.Args = []string{"-math", "fast"}
+					r.Needs.Model = "test"
 				}
 				job := submit(t, c, r)
 				time.Sleep(time.Minute)

@@ -1,13 +1,18 @@
 package node_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"idlemesh/gpu/device"
+	"idlemesh/gpu/device/cpu"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
+	"idlemesh/sandbox/worker"
 )
 
 // The inexact GPU is cheaper than the CPU.
@@ -23,8 +28,7 @@ func TestInexactDeviceGetsOnlyWhatNoExactOneMatches(t *testing.T) {
 		}{
 			"both match":           {want: cpu},
 			"only the GPU matches": {model: "test", want: gpu},
-			"inexact math":         {args: []string{"-math", "fast"}, want: gpu},
-			"exact math":           {args: []string{"--math=exact"}, want: cpu},
+			"16-bit math":          {args: []string{"-math", "fast"}, want: cpu},
 		} {
 			r, _ := adding(2, 10, 0)
 			r.Args, r.Needs.Model = tc.args, tc.model
@@ -44,4 +48,33 @@ func TestInexactDeviceGetsOnlyWhatNoExactOneMatches(t *testing.T) {
 			t.Errorf("a job that forbids inexact devices gets %v", err)
 		}
 	})
+}
+
+type withoutFloat64 struct{ device.Backend }
+
+func (withoutFloat64) LacksArrayKernels() bool { return true }
+
+func startWithoutFloat64(ctx context.Context) (*sandbox.Process, error) {
+	return worker.InProcessWith(ctx, func(_ string, quota uint64) (*device.Device, error) {
+		return device.New(withoutFloat64{cpu.New(quota)}, quota), nil
+	})
+}
+
+func TestJobGets16BitsOnlyIfThatLosesItNoNodes(t *testing.T) {
+	for _, hasFloat64 := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			seller := cpuSeller(1, nil)
+			if !hasFloat64 {
+				seller.Config.Workers.Start = startWithoutFloat64
+			}
+			c := checkedMesh(t, 1, 1, seller).FundedClient()
+			r, _ := adding(2, 10, 0)
+			r.Args = []string{"-math", "f16"}
+			job := orFatal(c.Prepare(t.Context(), r))(t).Job
+			if got := job.Value.Needs.Features&record.FeatureArrayKernels != 0; got != hasFloat64 {
+				t.Errorf("with float64 %v, the job has the features %v", hasFloat64, job.Value.Needs.Features)
+			}
+			outcomeOf(t, c, submit(t, c, r))
+		})
+	}
 }

@@ -41,11 +41,19 @@ func tripling() (client.Request, string) {
 	return r, "\x00\x00\x00\x00\x03\x00\x00\x00\x06\x00\x00\x00\x09\x00\x00\x00"
 }
 
-// tripleOn runs the job of tripling on any kind of device, and returns the node that has finished it.
+// dearGPU returns a seller that runs own kernels at a higher price than inexactSeller. It is inexact too, because a job
+// would otherwise prefer it.
+func dearGPU() *meshtest.Node {
+	n := cpuSeller(2, nil)
+	n.Config.Workers.Start = meshtest.Cheat(meshtest.Call.Honest).StartAsGPU
+	n.Config.Policy.OwnKernels = policy.KernelsAllowed
+	return n
+}
+
+// tripleOn runs the job of tripling, and returns the node that has finished it.
 func tripleOn(t *testing.T, c *client.Client) record.NodeID {
 	t.Helper()
 	r, want := tripling()
-	r.Args = []string{"-math", "fast"}
 	if c.IsTeam() {
 		r.MaxPrice = 0
 	}
@@ -61,14 +69,13 @@ func tripleOn(t *testing.T, c *client.Client) record.NodeID {
 	return record.NodeID{}
 }
 
-// The GPU is cheaper than the CPU.
 func TestOwnKernelsRunOnlyWhereTheyAreAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		gpu, cpu := inexactSeller(meshtest.Call.Honest), cpuSeller(2, nil)
-		m := checkedMesh(t, 1, 1, gpu, cpu)
+		gpu, other := inexactSeller(meshtest.Call.Honest), dearGPU()
+		m := checkedMesh(t, 1, 1, gpu, other)
 		owner := m.FundedClient()
 		stranger := otherTenant(t, m, owner)
-		if tripleOn(t, stranger) != cpu.Key.ID() {
+		if tripleOn(t, stranger) != other.Key.ID() {
 			t.Error("a GPU runs a stranger's kernel by default")
 		}
 		r, _ := tripling()
@@ -151,7 +158,7 @@ func TestLaunchesOnAnInexactGPUPassTheirCheck(t *testing.T) {
 		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
 		c := checkedMesh(t, 1, 1, gpu).FundedClient()
 		p, _ := meshtest.Countdown(3)
-		r := client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, Args: []string{"-math", "fast"}}
+		r := client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price}
 		if v := firstVerdict(t, c, submit(t, c, r), 10*time.Minute); !v.Result.Accepts() {
 			t.Errorf("got %+v", v)
 		}
@@ -167,7 +174,7 @@ func TestMiscompiledKernelStartsAgainAndStopsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return isTripling(c) && !hasFailed.Swap(true) }))
 		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
-		c := checkedMesh(t, 1, 1, gpu, cpuSeller(2, nil)).FundedClient()
+		c := checkedMesh(t, 1, 1, gpu, dearGPU()).FundedClient()
 		for range 2 {
 			if tripleOn(t, c) != gpu.Key.ID() || !hasFailed.Load() {
 				t.Error("the GPU has not finished the task after its fault")
@@ -182,7 +189,7 @@ func TestFirstLeaseWithOwnKernelsTestsTheCompiler(t *testing.T) {
 		wrong := meshtest.Cheat(func(meshtest.Call) error { return device.ErrNoOwnKernels })
 		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return c.Op.IsOwn() && !isTripling(c) }))
 		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
-		if tripleOn(t, checkedMesh(t, 1, 1, gpu, cpuSeller(2, nil)).FundedClient()) == gpu.Key.ID() {
+		if tripleOn(t, checkedMesh(t, 1, 1, gpu, dearGPU()).FundedClient()) == gpu.Key.ID() {
 			t.Error("a GPU that fails the test has run the kernel")
 		}
 	})
@@ -193,11 +200,11 @@ func TestWrongCompilerCostsNoFineAndStopsOnlyOwnKernels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gpu := inexactSeller(wrong.When(isTripling))
 		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
-		cpu := cpuSeller(2, nil)
-		c := checkedMesh(t, 1, 1, gpu, cpu).FundedClient()
+		other := dearGPU()
+		c := checkedMesh(t, 1, 1, gpu, other).FundedClient()
 		before := balanceOf(t, c, gpu.Key.ID())
-		if tripleOn(t, c) != cpu.Key.ID() {
-			t.Error("the CPU has not taken the task over")
+		if tripleOn(t, c) != other.Key.ID() {
+			t.Error("the other GPU has not taken the task over")
 		}
 		for row, err := range c.Query(t.Context(), wire.QueryRequest{Kind: record.TypeCheck}) {
 			must(t, err)

@@ -48,7 +48,7 @@ func TestGenerationMovesFromCUDAToCPU(t *testing.T) {
 		last.Receipt.Relaxed || moved.Spent > last.priceOf(whole.Work)+1 {
 		t.Errorf("got %+v; an undisturbed run uses %+v", moved, whole)
 	}
-	m.checkTasks(func(t task) bool { return t.Receipt.Relaxed },
+	m.checkTasks(func(t task) bool { return !t.Receipt.Relaxed },
 		"generate", "--input", model, "--", "-prompt", "Hello", "-steps", "4", "-math", "f16")
 	m.Run(tenant, "ledger", "verify")
 }

@@ -8,6 +8,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
+import idlemesh
 import pytest
 from campaigns import published
 from processes import ROOT
@@ -60,6 +61,35 @@ def test_training_script_runs(tmp_path):
         if program == "python":
             subprocess.run([LATEST_PYTHON, *arguments], cwd=tmp_path, check=True)
     assert_has_learned(tmp_path)
+
+
+@pytest.mark.campaign("pytorch-faults")
+def test_training_script_computes_in_16_bits_and_survives_its_provider(mesh, tmp_path):
+    def start(name, flag="bf16=True"):
+        directory = tmp_path / name
+        directory.mkdir()
+        _, *arguments = trainer_commands(directory, "README.md")[-1]
+        script = directory / "train.py"
+        script.write_text("import torch\ntorch.manual_seed(0)\n" + script.read_text().replace("bf16=True", flag))
+        environment = os.environ | {"PYTHONUNBUFFERED": "1"}
+        return subprocess.Popen([LATEST_PYTHON, *arguments], cwd=directory, env=environment, stdout=subprocess.PIPE)
+
+    def weights(name, script):
+        script.communicate()
+        assert script.returncode == 0
+        return (tmp_path / name / "out/checkpoint-30/model.safetensors").read_bytes()
+
+    homes = {mesh.provider(home): home for home in "ab"}
+    mesh.await_providers(2)
+    want = weights("uncut", start("uncut"))
+    assert weights("float32", start("float32", "bf16=False")) != want
+
+    script = start("cut")
+    next(line for line in script.stdout if b"'loss'" in line)
+    (job,) = idlemesh.jobs(limit=1)
+    mesh.nodes[homes[job.status()["tasks"][0]["provider"]]].kill()
+    assert weights("cut", script) == want
+    assert job.status()["tasks"][0]["attempt"] == 2
 
 
 def packages_of(python):

@@ -51,6 +51,15 @@ def test_interrupted_run_continues_unless_its_arguments_differ(checkpoint, tmp_p
     assert files_in(tmp_path / "cut") == files_in(tmp_path / "uncut") and second.id == first.id
 
 
+def test_run_that_has_begun_without_16_bits_is_continued_without_them(tmp_path):
+    trainer, first = attached(tmp_path, interrupt=1)
+    first._usage.autocasts = False  # An earlier release has had none.
+    with pytest.raises(KeyboardInterrupt):
+        trainer.train()
+    _, second = trained(tmp_path, first.id)
+    assert len(second.jobs) == 2 and not second._usage.autocasts
+
+
 def test_unknown_run_is_refused(tmp_path):
     with pytest.raises(idlemesh.NotFound, match="run-0"):
         attached(tmp_path, "run-0")

@@ -56,14 +56,11 @@ func TestInexactModels(t *testing.T) {
 		t.Skip("unavailable: stories260K, because IDLEMESH_TESTDATA is not set")
 	}
 	tasks := []modelTask{
-		{"generate", gguf.Q8, "-temperature 1 -math f16 -steps 128"},
+		{"generate", gguf.Q8, "-temperature 1 -steps 128"},
 		{"generate", gguf.Q8, "-temperature 0"},
-		{"generate", gguf.F32, "-temperature 1 -math fast"},
-		{"generate", gguf.F32, "-temperature 1 -math f16"},
+		{"generate", gguf.F32, "-temperature 1"},
 		{"finetune", gguf.Q8, "-steps 200 -batch 2"},
-		{"finetune", gguf.F32, "-steps 200 -batch 2 -math f16"},
-		{"train", gguf.F32, "-steps 300 -batch 2 -width 32 -length 32 -math fast"},
-		{"train", gguf.F32, "-steps 2000 -batch 2 -width 32 -length 32 -math f16"},
+		{"train", gguf.F32, "-steps 300 -batch 2 -width 32 -length 32"},
 	}
 	var device meshtest.Cheat
 	var calls, matmuls int

@@ -17,7 +17,7 @@ func TestANewerTypeIsRefusedAsByAnOlderNode(t *testing.T) {
 	dst, a := kernel.Operand{Buffer: 1}, kernel.Operand{Buffer: 2}
 	weights := kernel.Operand{Buffer: 3, Type: kernel.MXFP4}
 	matmul := kernel.Command{Op: kernel.GemmGGUF, M: 1, N: 4, K: 32, Dst: dst, A: a, B: weights}
-	if _, err := submit([]kernel.Command{matmul}); err != nil || indexOfNewerType([]kernel.Command{matmul}, 7) >= 0 {
+	if _, err := submit([]kernel.Command{matmul}); err != nil || indexOfNewerFeature([]kernel.Command{matmul}, 7) >= 0 {
 		t.Fatalf("version 7 refuses MXFP4: %v", err)
 	}
 	for want, cmds := range map[string][]kernel.Command{
@@ -27,9 +27,26 @@ func TestANewerTypeIsRefusedAsByAnOlderNode(t *testing.T) {
 			{Op: kernel.Add, M: 1, N: 1, Dst: dst, A: kernel.Operand{Buffer: 2, Type: 255}, B: a}, matmul,
 		},
 	} {
-		_, err := refuseNewerType(submit, 6, cmds, indexOfNewerType(cmds, 6))
+		_, err := refuseNewerType(submit, 6, cmds, indexOfNewerFeature(cmds, 6))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestANewerFlagIsRefusedAsByAnOlderNode(t *testing.T) {
+	checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return 1 << 10 }}
+	submit := func(cmds []kernel.Command) (kernel.Event, error) {
+		_, _, err := checker.List(cmds, kernel.Reference{})
+		return 0, err
+	}
+	for flags, want := range map[uint16]string{kernel.HalfScores | kernel.Causal: "0x20", 0xe0: "0xe0"} {
+		cmds := []kernel.Command{{Op: kernel.SDPA, Flags: flags, M: 1, N: 1, K: 1, L: 1}}
+		if indexOfNewerFeature(cmds, 7) != 0 || indexOfNewerFeature(cmds, kernel.ArrayVersion) >= 0 {
+			t.Errorf("the flags %#x do not need version 9", flags)
+		}
+		if _, err := refuseNewerFlag(submit, cmds, 0); err == nil || !strings.HasSuffix(err.Error(), "flags "+want) {
+			t.Errorf("got %v, want the unknown flags %s", err, want)
 		}
 	}
 }

@@ -41,8 +41,8 @@ func Run(t *testing.T, d Device) {
 	t.Logf("%d kernels, %d cases", len(seen), len(all))
 }
 
-// RunExact checks that the exact kernels of d give the same bits as those of the reference, and that its relaxed
-// kernels are close to them. The sizes cross the edges of every tile.
+// RunExact checks that the kernels of d give the same bits as those of the reference. The sizes cross the edges of
+// every tile.
 func RunExact(t *testing.T, d, reference Backend) { runAll(t, conformance.Exact(), d, reference) }
 
 // RunLong checks that d gives the reference's bits for commands with long loops or wide grids. They are small enough
