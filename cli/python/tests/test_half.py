@@ -39,7 +39,7 @@ class Probe(nn.Module):
             results = {
                 "layer": layers.layer(x),
                 "recomputed": checkpoint(lambda x: layers.recomputed(x).sin(), x, use_reentrant=False),
-                "decoding": layers.decoding(x[:, None].sin()),
+                "decoding": layers.decoding(self.queries.detach().view(96, 1, 64).sin()),
                 "weighted": x[:64].softmax(1) @ layers.weighted.weight.sin(),
                 "thin": self.thin(x),
                 "convolution": self.convolution(images),

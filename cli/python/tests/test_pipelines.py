@@ -9,7 +9,7 @@ import transformers as T
 from diffusers.pipelines.stable_diffusion import StableDiffusionSafetyChecker
 from eager import billed_flop
 from idlemesh._inference.pipelines import components, scripts, tracing
-from pipelines import BETAS, FAMILIES, SIZE, TOLERANCE, distance, eager, sdxl, seeded, stable_diffusion
+from pipelines import BETAS, FAMILIES, SIZE, TOLERANCE, distance, eager, sdxl, seeded, stable_diffusion, unet
 
 ITEM = SIZE | {"prompt": "a red fox on a hill", "num_inference_steps": 4}
 
@@ -198,3 +198,19 @@ def test_refusals_name_their_cause():
             next(idlemesh.map(pipeline, [item]))
     with pytest.raises(idlemesh.Unsupported, match="safety_checker=None"):
         next(idlemesh.map(stable_diffusion(safety_checker=torch.nn.Identity()), [ITEM]))
+
+
+def test_16_bit_weights_give_16_bit_products_and_nearly_the_same_image(monkeypatch):
+    pipeline = stable_diffusion()
+    pipeline.unet = unet(block_out_channels=[32, 128])
+    pipeline.to(torch.bfloat16)
+    item = SIZE | {"prompt": "a cat", "num_inference_steps": 2}
+
+    def generate():
+        results = idlemesh.map(pipeline, [seeded(item)], compare=False)
+        return results.quote.by_precision, *results
+
+    half, image = generate()
+    monkeypatch.setattr("idlemesh._inference.map.runner_arguments", lambda _: [])
+    plain, want = generate()
+    assert plain and not half and distance(image, want) <= TOLERANCE

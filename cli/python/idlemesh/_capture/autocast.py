@@ -42,7 +42,7 @@ class _Scopes(threading.local):
 
     def _note_change(self) -> None:
         if self.open[-1] != len(self.changes) % 2:
-            self.changes.append(torch.autograd._get_sequence_nr())
+            self.changes.append(torch._C._autograd._get_sequence_nr())
         if len(self.changes) > 2 * _MAX_CHANGES:
             del self.changes[:_MAX_CHANGES]
 
