@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"testing"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/gpu/model/onnx/onnxtest"
@@ -136,6 +137,7 @@ func (g *network) infer(half bool) workload {
 		k := n.newBareTask(t, "onnx")
 		if half {
 			k.spec.Args = []string{"-math", "f16"}
+			k.spec.Kernels = kernel.ArrayVersion
 		}
 		k.spec.Inputs[job.ModelFile] = k.add(blobOf(g.Model()))
 		k.spec.Inputs[job.DataFile(1)] = k.add(&blob{size: 16 << 20})
