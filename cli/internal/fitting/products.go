@@ -11,11 +11,13 @@ type Products struct {
 
 	flop  uint64      // total over all kernels in the traced runs
 	large kernel.Cost // cost of their large matmuls in int8
+	half  uint64      // the FLOP of those that compute in 16 bits instead of float32
 }
 
 // NewProducts describes traced runs whose kernels have the given FLOP, and whose large matmuls the given cost in int8.
-func NewProducts(precision kernel.Precision, flop uint64, large kernel.Cost) Products {
-	return Products{precision, flop, large}
+// Without int8, halfFLOP of those compute in 16 bits.
+func NewProducts(precision kernel.Precision, flop uint64, large kernel.Cost, halfFLOP uint64) Products {
+	return Products{precision, flop, large, halfFLOP}
 }
 
 // Work estimates the nanoseconds that these matmuls take on the reference GPU in float32 and in int8, scaled to a job
@@ -27,6 +29,10 @@ func (p Products) Work(gpu kernel.Reference, flop uint64) (inFloat32, inInt8 rec
 	inJob := func(picoseconds uint64) record.Work {
 		return record.Work(float64(picoseconds) / 1e3 * float64(flop) / float64(p.flop))
 	}
+	plain := p.large.FLOP
+	if p.Precision == kernel.Int8Precision || gpu.Kernels.Has(kernel.GemmHalf) {
+		plain -= p.half - p.half/kernel.HalfSpeedup
+	}
 	tensorCores := gpu.For(&kernel.Command{Op: kernel.GemmRotated})
-	return inJob(gpu.Picoseconds(kernel.Cost{FLOP: p.large.FLOP})), inJob(tensorCores.Picoseconds(p.large))
+	return inJob(gpu.Picoseconds(kernel.Cost{FLOP: plain})), inJob(tensorCores.Picoseconds(p.large))
 }

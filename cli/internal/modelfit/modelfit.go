@@ -13,6 +13,7 @@ import (
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/serving/preflight"
 	"idlemesh/cli/internal/term"
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/client"
 )
@@ -52,17 +53,24 @@ func (f *Fitter) Fit(ctx context.Context, cl *client.Client, j *fitting.Job) err
 	if err := f.fitLimits(ctx, cl, j); err != nil {
 		return err
 	}
-	asks, mayAsk := j.AsksForHalf(), false
-	if flags, _ := job.ParseFlags(j.Args); f.onnx != nil && flags.Autocast { // The runner reports wrong arguments.
-		asks = asks || f.onnx.asksForHalf
-		// A script can ask for 16 bits in any later message, and a job's version of the kernel table never changes.
-		mayAsk = f.onnx.tensorService != nil
+	f.chooseHalf(ctx, cl, j)
+	return nil
+}
+
+// chooseHalf gives a job the kernels for 16 bits if it may need them. A script can ask for them in any later message,
+// and a job's version of the kernel table never changes.
+func (f *Fitter) chooseHalf(ctx context.Context, cl *client.Client, j *fitting.Job) {
+	flags, _ := job.ParseFlags(j.Args) // The runner reports wrong arguments.
+	autocasts := f.onnx != nil && flags.Autocast
+	asks := j.AsksForHalf() || autocasts && f.onnx.asksForHalf
+	isScript := autocasts && f.onnx.tensorService != nil
+	if flags.Precision == kernel.Int8Precision || !asks && !isScript {
+		return
 	}
-	if (asks || mayAsk) && !cl.PreferHalf(ctx, j.Request) && asks {
+	if !cl.PreferHalf(ctx, j.Request) && asks {
 		j.Warnings = append(j.Warnings, "16-bit matmuls compute in float32, because no matching node has version 9 of "+
 			"the kernel table; have the operator upgrade the nodes")
 	}
-	return nil
 }
 
 func (f *Fitter) fitLimits(ctx context.Context, cl *client.Client, j *fitting.Job) error {

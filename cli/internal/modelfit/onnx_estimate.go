@@ -61,7 +61,7 @@ func (d *onnxJob) estimate(j *job.Job, shapes []int, problems *problemList) {
 		if e.State >= outputs.state {
 			outputs = outputsOf(j, e, shapes)
 		}
-		d.Products = fitting.NewProducts(flags.Precision, e.Cost.FLOP, e.LargeProducts)
+		d.Products = fitting.NewProducts(flags.Precision, e.Cost.FLOP, e.LargeProducts, e.HalfFLOP)
 		d.Fixed = d.Fixed && e.Fixed
 		d.stateMemory, d.largestBatch = outputs.onDevice, e.largestBatch
 		d.DeviceMemory = max(d.DeviceMemory, e.Memory+outputs.deviceMemory())

@@ -102,7 +102,7 @@ func (d *onnxJob) estimateTensorService(open job.Opener) error {
 	e, err := service.EstimateFor(target, j.Model, held, requests)
 	d.tensorService.state, d.tensorService.replies = e.State, e.Replies
 	d.Fixed, d.DeviceMemory = e.Fixed, e.Memory
-	d.Products = fitting.NewProducts(flags.Precision, e.Cost.FLOP, e.LargeProducts)
+	d.Products = fitting.NewProducts(flags.Precision, e.Cost.FLOP, e.LargeProducts, e.HalfFLOP)
 	return err
 }
 

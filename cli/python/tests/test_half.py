@@ -200,20 +200,25 @@ def test_later_tokens_and_padding_change_no_earlier_bit():
 
 
 @torch.no_grad()
-def test_only_a_job_in_float32_is_quoted_in_int8_too():
-    def work(dtype):
-        model, x = nn.Linear(2048, 2048, dtype=dtype), torch.zeros(2048, 2048, dtype=dtype)
-        return idlemesh.map(model, [x]).quote.by_precision
+def test_16_bit_weights_cost_less_and_both_quotes_show_both_prices():
+    def work(dtype, precision="float32"):
+        model, x = nn.Linear(2048, 2048, bias=False, dtype=dtype), torch.zeros(4096, 2048, dtype=dtype)
+        return idlemesh.map(model, [x], precision=precision, compare=False).quote.by_precision
 
-    assert work(torch.float32) and not work(torch.bfloat16) and not work(torch.float16)
+    plain, half = work(torch.float32), work(torch.bfloat16)
+    assert plain["float32"] - half["float32"] > (plain["float32"] - plain["int8"]) / 2
+    assert work(torch.bfloat16, "int8") == pytest.approx(half, rel=0.1)
 
 
 @torch.no_grad()
-def test_generate_reads_a_prompt_in_16_bits_if_the_weights_have_them():
-    def quote(dtype):
-        return idlemesh.generate(llama(dtype), [torch.randint(256, (1, 128))], max_new_tokens=2).quote
+def test_generate_reads_a_prompt_in_16_bits_if_the_weights_have_them(monkeypatch):
+    def work():
+        return idlemesh.generate(model, [prompt], max_new_tokens=2).quote.gpu_seconds
 
-    assert quote(torch.float32).by_precision and not quote(torch.bfloat16).by_precision
+    model, prompt = llama(torch.bfloat16), torch.randint(256, (8, 128))
+    half = work()
+    monkeypatch.setattr("idlemesh._inference.map.runner_arguments", lambda _: [])
+    assert half != work()
 
 
 @torch.no_grad()

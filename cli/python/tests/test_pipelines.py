@@ -208,9 +208,9 @@ def test_16_bit_weights_give_16_bit_products_and_nearly_the_same_image(monkeypat
 
     def generate():
         results = idlemesh.map(pipeline, [seeded(item)], compare=False)
-        return results.quote.by_precision, *results
+        return results.quote.gpu_seconds, *results
 
     half, image = generate()
     monkeypatch.setattr("idlemesh._inference.map.runner_arguments", lambda _: [])
     plain, want = generate()
-    assert plain and not half and distance(image, want) <= TOLERANCE
+    assert half != plain and distance(image, want) <= TOLERANCE

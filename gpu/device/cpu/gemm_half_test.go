@@ -1,11 +1,13 @@
 package cpu
 
 import (
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
+	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
 
@@ -95,6 +97,24 @@ func TestHalfProductOfARowDependsOnNoOtherRow(t *testing.T) {
 					t.Fatalf("instruction set %d: %v gives %v", set, last, x)
 				}
 			}
+		}
+	}
+}
+
+func TestHalfMathGivesNearlyTheResultsOfTheMatmulsThatItReplaces(t *testing.T) {
+	const m, n, k = 130, 160, 192
+	strided := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: m, N: n, K: k, C: selftest.Present}
+	strided.Params = [10]uint32{m + 1, n + 2, n + 3, kernel.GemmBeta: math.Float32bits(1)}
+	back := selftest.LinearBack(kernel.Q4K, kernel.Accumulate, m, 256, k)
+	back.Params[kernel.GemmLeadA] = k + 5
+	d := New(0)
+	defer d.Close()
+	for _, c := range []kernel.Command{strided, back, selftest.Linear(kernel.BF16, kernel.Chain, m, n, k)} {
+		half := kernel.HalfMath.Relax([]kernel.Command{c})[0]
+		want, errPlain := selftest.NewCase("", selftest.Ordinary, c).Run(d)
+		got, errHalf := selftest.NewCase("", selftest.Ordinary, half).Run(d)
+		if err := errors.Join(errPlain, errHalf, selftest.Compare(got, want, 0x1p-9)); err != nil || half.Op == c.Op {
+			t.Errorf("%s as %s: %v", selftest.Describe(c), selftest.Describe(half), err)
 		}
 	}
 }

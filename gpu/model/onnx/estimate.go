@@ -18,6 +18,8 @@ type Estimate struct {
 	// LargeProducts is about the cost in int8 of the matmuls whose arithmetic Target.Precision selects. It is the same
 	// for both precisions.
 	LargeProducts kernel.Cost
+	// HalfFLOP is the part of their FLOP that computes in 16 bits unless the precision is int8.
+	HalfFLOP uint64
 }
 
 // Estimate traces a run without computing or loading large weights. It returns the error that Run would, such as for

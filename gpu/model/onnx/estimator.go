@@ -40,7 +40,7 @@ func (m *Model) NewDryWorkspace(t Target) (w *Workspace, total func() Estimate, 
 	}
 	w.store.Machine.Dry = true
 	return w, func() Estimate {
-		device.LargeProducts = w.store.Machine.LargeProducts
+		device.setProducts(w.store.Machine.LargeProducts)
 		return device.Estimate
 	}, nil
 }
@@ -73,7 +73,7 @@ func (e *Estimator) Variables() []Variable { return e.session.Variables() }
 // Total describes all runs so far.
 func (e *Estimator) Total() Estimate {
 	total := e.device.Estimate
-	total.LargeProducts = e.session.machine.LargeProducts
+	total.setProducts(e.session.machine.LargeProducts)
 	for _, v := range e.session.savedVariables() {
 		value := e.session.machine.Variable(v.Name, nil)
 		size := uint64(value.Len() * value.Type.Size())
@@ -84,3 +84,5 @@ func (e *Estimator) Total() Estimate {
 	}
 	return total
 }
+
+func (e *Estimate) setProducts(p machine.Products) { e.LargeProducts, e.HalfFLOP = p.Int8, p.HalfFLOP }

@@ -29,9 +29,8 @@ def runner_arguments(precision: str, autocasts: bool = True) -> list[str]:
     """Returns the arguments that make the runner compute in a precision, and in 16 bits where a graph asks for them."""
     if precision not in ("float32", "int8"):
         raise InvalidInput(f"precision must be 'float32' or 'int8', not {precision!r}")
-    if precision == "int8":
-        return ["-precision=int8"]
-    return ["-autocast"] if autocasts else []
+    arguments = ["-autocast"] if autocasts else []
+    return [*arguments, "-precision=int8"] if precision == "int8" else arguments
 
 
 def _suits_blocks(weight: Any) -> bool:

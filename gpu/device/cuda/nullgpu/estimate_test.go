@@ -20,7 +20,9 @@ func TestEstimatedSpeedOfFinetune(t *testing.T) {
 	if _, err := exec.LookPath("ptxas"); err != nil {
 		t.Skip("ptxas and nvdisasm are required for an estimate")
 	}
-	documented := map[string]float64{"T4": 800, "RTX 3060": 950, "RTX 3090": 2360, "RTX 4090": 4400, "RTX 5090": 5860}
+	documented := map[string]float64{
+		"T4": 800, "RTX 3060": 950, "RTX 3090": 2360, "RTX 4090": 4400, "RTX 5090": 5860, "A100-SXM4-80GB": 2560,
+	}
 	kernels, err := os.ReadFile("../kernels.ptx.gz")
 	if err != nil {
 		t.Fatal(err)

@@ -24,10 +24,10 @@ func TestONNXBudgets(t *testing.T) {
 	}{
 		{"resnet50-1", resNet50(1), budget{120, 1, 0}, false},
 		{"resnet50-32", resNet50(32), budget{140, 4, 0}, false},
-		{"resnet50-32-f16", resNet50(32), budget{200, 12, 0}, true},
+		{"resnet50-32-f16", resNet50(32), budget{440, 4, 0}, true},
 		{"bert-1x512", bertBase(1, 512, true), budget{250, 1, 0}, false},
 		{"bert-32x128", bertBase(32, 128, true), budget{360, 2, 0}, false},
-		{"unmasked-32x128-f16", bertBase(32, 128, false), budget{320, 26, 0}, true},
+		{"unmasked-32x128-f16", bertBase(32, 128, false), budget{430, 2, 0}, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			u := measure(t, n, tc.model.infer(tc.half))

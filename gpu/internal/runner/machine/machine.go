@@ -53,8 +53,8 @@ type Machine struct {
 	DropsOutgrown bool
 	// Decodes says that the weights will be multiplied by a few rows many times.
 	Decodes bool
-	// LargeProducts is the cost in int8 of all products so far to which that precision applies, or would apply.
-	LargeProducts kernel.Cost
+	// LargeProducts describes all products so far to which int8 applies, or would apply.
+	LargeProducts Products
 	// CurrentNode names the node that is being traced or, in a run of a Store, replayed. An abort leaves it set.
 	CurrentNode string
 

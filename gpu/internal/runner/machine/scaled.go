@@ -20,17 +20,31 @@ func SuitsHalf(a, b *Value) bool {
 	return min(b.Dim(-1), b.Dim(-2)) >= minHalfSide && (!isTransposed || a.Dim(-2) >= minHalfSide)
 }
 
+// Products describes some matmuls for an estimate of their work in each precision.
+type Products struct {
+	Int8     kernel.Cost
+	HalfFLOP uint64 // of those that ask for 16 bits
+}
+
+// Add returns the description of both sets of matmuls.
+func (p Products) Add(q Products) Products {
+	return Products{p.Int8.Add(q.Int8), p.HalfFLOP + q.HalfFLOP}
+}
+
 // TakesInt8 reports whether the product of a linear layer's input, which has the given number of rows, with the matrix
 // b computes in int8. It does if m.Int8 is set, the product is large, and no constant is being computed (see Fold).
 //
-// As a side effect, TakesInt8 adds the int8 cost of such a product to m.LargeProducts and to the plan being traced,
+// As a side effect, TakesInt8 adds such a product to m.LargeProducts and to the plan being traced,
 // even if m.Int8 is off, so that an estimate can tell how much work int8 would cover. An operator must therefore ask
 // exactly once for each whole product, which also keeps the answer independent of how a target divides the work.
-func (m *Machine) TakesInt8(rows int, b *Value) bool {
+func (m *Machine) TakesInt8(rows int, b *Value, asksForHalf bool) bool {
 	if m.folding || !kernel.IsLargeProduct(rows, b.Dim(-1), b.Dim(-2)) {
 		return false
 	}
-	cost := rotatedCost(rows, b)
+	cost := Products{Int8: rotatedCost(rows, b)}
+	if asksForHalf {
+		cost.HalfFLOP = cost.Int8.FLOP
+	}
 	m.LargeProducts = m.LargeProducts.Add(cost)
 	if m.plan != nil {
 		m.plan.large = m.plan.large.Add(cost)

@@ -23,9 +23,9 @@ type plan struct {
 	variables []*storage // their host copies are dropped after each run
 	results   []*array.Array
 	bytes     int
-	large     kernel.Cost // see Machine.LargeProducts
-	diverged  bool        // a guard has failed, so runs with these shapes are no longer replayed
-	binding   *binding    // nil unless the run is a Store's
+	large     Products // see Machine.LargeProducts
+	diverged  bool     // a guard has failed, so runs with these shapes are no longer replayed
+	binding   *binding // nil unless the run is a Store's
 }
 
 // step calls do, and records it for replays. The bytes estimate the memory that do keeps alive.

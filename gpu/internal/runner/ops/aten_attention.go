@@ -47,7 +47,7 @@ func (c *call) attentionOperands() machine.SDPA {
 	}
 	a := machine.SDPA{
 		Query: q, Key: k, Value: v, Mask: c.optionalArg("mask"), Causal: c.flag("causal"), Scale: c.Float("scale", 1),
-		Half: c.isHalf,
+		Half: c.asksForHalf && c.HasHalf(),
 	}
 	if a.Mask != nil && a.Mask.Type == array.Bool {
 		a.Mask = c.Express(x0.Select(number(0), number(math.Inf(-1))), a.Mask)

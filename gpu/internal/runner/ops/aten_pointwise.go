@@ -18,13 +18,13 @@ func (c *call) pointwiseFilters(x, filters *value) *value {
 	differs := func(list []int, from int) bool {
 		return slices.ContainsFunc(list, func(v int) bool { return v != from })
 	}
-	if c.isHalf || n < 1 || x.Rank() != filters.Rank() || c.flag("transposed") || c.Int("groups", 1) != 1 ||
+	if n < 1 || x.Rank() != filters.Rank() || c.flag("transposed") || c.Int("groups", 1) != 1 ||
 		differs(filters.Shape[2:], 1) || differs(c.spatial("stride", n, 1), 1) || differs(c.spatial("padding", n, 0), 0) {
 		return nil
 	}
 	matrix, takesInt8 := c.Reshape(filters, filters.Dim(0), filters.Dim(1)), false
 	for range x.Dim(0) { // Each image is a product of its own.
-		takesInt8 = c.TakesInt8(array.Count(x.Shape[2:]), matrix.Move(0, 1))
+		takesInt8 = c.TakesInt8(array.Count(x.Shape[2:]), matrix.Move(0, 1), c.asksForHalf)
 	}
 	if !takesInt8 {
 		return nil

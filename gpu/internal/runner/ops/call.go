@@ -13,10 +13,10 @@ import (
 type call struct {
 	*machine.Machine
 	*step
-	program *Program
-	opset   int
-	inputs  []*value
-	isHalf  bool // large products compute in 16 bits
+	program     *Program
+	opset       int
+	inputs      []*value
+	asksForHalf bool // large products compute in 16 bits if the machine has them
 }
 
 // optional returns input i, or nil if it is omitted.

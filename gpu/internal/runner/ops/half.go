@@ -21,29 +21,36 @@ func AsksForHalf(g *graph.Graph) (found bool) {
 // bound by the time to read the weights, so it gains nothing from 16 bits.
 func (c *call) layerKernel(a, b *value) kernel.Op {
 	isDecoding := a.Rank() > 2 && a.Dim(-2) == 1
+	suitsHalf := c.asksForHalf && !isDecoding && machine.SuitsHalf(a, b)
 	switch {
-	case c.isHalf && !isDecoding && machine.SuitsHalf(a, b):
-		return kernel.GemmHalf
-	case c.TakesInt8(array.Count(a.Shape[:a.Rank()-1]), b):
+	case c.TakesInt8(array.Count(a.Shape[:a.Rank()-1]), b, suitsHalf):
 		return kernel.GemmRotated
+	case suitsHalf && c.HasHalf():
+		return kernel.GemmHalf
 	}
 	return 0
 }
 
 // convKernel is like layerKernel for the matmuls of a convolution.
 func (c *call) convKernel(command kernel.Command) kernel.Op {
-	if !c.isHalf {
+	if !c.asksForHalf || !c.HasHalf() {
 		return 0
 	}
 	return machine.ConvKernel(command)
 }
 
+// With more than smallImageOnGPU pixels, the tiles of one image keep a large GPU busy.
+const smallImageOnGPU = 1 << 14
+
 // convolveInHalf runs a Conv2D command as matmuls in 16 bits. Each window is quantized alone, so the division into
 // products changes no bit.
 func (c *call) convolveInHalf(command kernel.Command, shape []int, x, filters, bias *value) *value {
 	var y *value
-	w, one := command.Window(), [2]int{1, 1}
-	if w.Kernel == one && w.Stride == one && command.L == 1 && array.Count(shape[2:]) > smallImage {
+	w, one, fewPixels := command.Window(), [2]int{1, 1}, smallImage
+	if c.GPU {
+		fewPixels = smallImageOnGPU
+	}
+	if w.Kernel == one && w.Stride == one && command.L == 1 && array.Count(shape[2:]) > fewPixels {
 		y = c.mixChannels(c.Reshape(filters, filters.Dim(0), filters.Dim(1)), x, kernel.GemmHalf)
 	} else {
 		command.Flags = 0

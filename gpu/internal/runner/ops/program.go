@@ -268,7 +268,7 @@ func (p *Program) execute(s *step) {
 	for i, v := range s.In {
 		c.inputs[i] = p.values[v]
 	}
-	c.isHalf = c.HasHalf() && (c.Half || c.Autocast && c.flag(halfAttribute))
+	c.asksForHalf = c.Half || c.Autocast && c.flag(halfAttribute)
 	mark := c.Mark()
 	c.CurrentNode = s.Name
 	// Releasing the inputs first lets the operator overwrite them. A subgraph still needs its captured values, though.
