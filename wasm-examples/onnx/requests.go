@@ -47,5 +47,8 @@ func (t *requestTask) advance() (more bool, err error) {
 }
 
 func (t *requestTask) finish() error {
+	if t.service.IsTorn() {
+		return t.replies.Close()
+	}
 	return errors.Join(t.replies.Close(), tensorhost.Save(t.service))
 }

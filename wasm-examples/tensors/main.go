@@ -5,6 +5,7 @@ package main
 
 import (
 	"flag"
+	"fmt"
 	"log"
 
 	"idlemesh/gpu/model/onnx/job"
@@ -31,6 +32,11 @@ func serve() {
 		}
 		check(current.Serve(call, call))
 	})
+	// Ending here keeps the node from taking another snapshot. The end may overtake the reply, so that is printed too.
+	if current.IsTorn() {
+		fmt.Printf("%x\n", current.FailedReply())
+		log.Fatal(current.Err())
+	}
 }
 
 func start() {

@@ -123,3 +123,29 @@ def test_process_goes_on_after_a_small_budget_a_cancelled_job_and_other_options(
 
     got, want = run(REPL), run(SET_UP + MODEL + f"{TRAIN}\n{SHOW}\n" * 2)
     assert not list(differences(list(map(json.loads, got)), list(map(json.loads, want))))
+
+
+# The large tensor fits once. Its copy as an output of the step gets memory after AdamW has overwritten the weights.
+TORN_UPDATE = f"""
+import idlemesh, json, pytest, sys
+idlemesh.attach(**json.loads(sys.argv[1]))
+{SET_UP}{MODEL}
+optimizer = torch.optim.AdamW(model.parameters(), 0.05)
+{TRAIN}
+before = [x.tolist() for x in model.parameters()]
+with pytest.raises(idlemesh.JobFailed, match="memory"):
+    large = model[0].bias.detach().repeat(5_000_000)
+    optimizer.step()
+    large[0].item()
+assert [x.tolist() for x in model.parameters()] == before
+{TRAIN}
+assert [x.tolist() for x in model.parameters()] != before
+"""
+
+
+@pytest.mark.campaign("pytorch-faults")
+@pytest.mark.gateway_flags("--provider", "--device=cpu", "--cpu-memory=256MiB")
+@pytest.mark.parametrize("options", [{}, {"transcript": True}], ids=["service", "chain"])
+def test_failure_in_the_middle_of_an_update_keeps_the_tensors_from_before_it(mesh, options):
+    mesh.await_providers(1)
+    subprocess.run([sys.executable, "-c", TORN_UPDATE, json.dumps(options)], check=True)

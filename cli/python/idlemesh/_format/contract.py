@@ -192,11 +192,13 @@ class ReplyTrailer(NamedTuple):
     status: int
     is_journaled: int
     graph: int
+    request: int
+    changes: int
     node_bytes: int
     reason_bytes: int
 
 
-REPLY_TRAILER = Struct("<QQqQQ")
+REPLY_TRAILER = Struct("<QQqQQQQ")
 
 
 class JournalHeader(NamedTuple):

@@ -12,6 +12,7 @@ from .._client import meshctl
 from .._client.jobs import Job, PathLike
 from .._format.contract import HELD_FILE, JOURNAL_FILE, REPLIES_FILE, REQUESTS_FILE, WORD_BYTES
 from .messages import append_to_file
+from .replies import RunFailed, decode
 from .service import end
 from .usage import Submitter
 
@@ -55,7 +56,9 @@ class ChainChannel:
         self._count = self._bytes = 0
         self._after_job()
         self._kept.append(job)
-        self._erase_all_but(1)
+        with suppress(RunFailed):  # A job with a failed run may have saved no state, so the one before it is kept.
+            decode(replies[-1])
+            self._erase_all_but(1)
         return replies
 
     def _run(self) -> Job:

@@ -243,11 +243,7 @@ class Link:
         replies = []
         for data in [] if self._channel is None else self._channel.collect(waits):
             self.usage.received_bytes += len(data)
-            try:
-                replies.append(decode(data))
-            except RunFailed as failure:
-                failure.request = self._unanswered[0]
-                raise
+            replies.append(decode(data))
             self._unanswered.popleft()
         return replies
 

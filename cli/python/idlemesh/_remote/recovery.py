@@ -23,7 +23,6 @@ from .._format.contract import (
     COMMAND_DEFINE,
     COMMAND_FORGET,
     COMMAND_READ,
-    COMMAND_RUN,
     HELD_FILE,
     JOURNAL_FILE,
     STATE_INTACT,
@@ -53,6 +52,10 @@ class _Logged:
     commands: list[Command]
     size: int
 
+    def changes(self) -> list[int]:
+        """Returns the positions of the commands that change tensors."""
+        return [i for i, command in enumerate(self.commands) if command.changes_tensors]
+
 
 class RecoveringLink(Link):
     """A link that can be used again after an error or an interrupt. A request that has raised one stays queued."""
@@ -68,7 +71,6 @@ class RecoveringLink(Link):
         self._definitions: dict[int, Command] = {}
         self._guardian: Guardian | None = None
         self._needs_job = False
-        self._run_failure: RunFailed | None = None
 
     def renew(self) -> None:
         """Moves the tensors to a new job at the next request, so that changed options take effect."""
@@ -127,9 +129,7 @@ class RecoveringLink(Link):
                 self._needs_job = False
                 return values
             except RunFailed as failure:
-                self._run_failure = failure
-                if failure.graph < 0:  # No run is at fault, so leaving one out would not help.
-                    raise JobFailed(failure.reason) from None
+                self._leave_out(failure)
             except Error:
                 if self._submitter.is_exhausted:
                     raise InsufficientFunds("max_total is used up; raise it with idlemesh.attach") from None
@@ -176,25 +176,17 @@ class RecoveringLink(Link):
             done = sum(1 for _ in journal.entries())
             changes, condition = journal.header.changes, journal.header.condition
         if condition != STATE_INTACT or done + 1 < self._log[0].number:
-            cause = self._run_failure or "the job has ended without saving its last steps"
-            self._failure = JobFailed(f"{cause}; the tensors on the mesh are lost, so restart Python")
+            self._failure = JobFailed("the job has not saved its last steps, so its tensors are lost; restart Python")
             raise self._failure
         return done, changes
 
     def _requests_after(self, done: int, changes: int) -> list[tuple[int, list[Command]]]:
-        """Returns what a state lacks of the log. If the state ends at a failed run, the log is repaired first."""
+        """Returns what a state lacks of the log."""
         missing = [logged for logged in self._log if logged.number > done]
         if not missing:
             return []
         first = missing[0]
-        positions = [i for i, command in enumerate(first.commands) if command.changes_tensors]
-        start = positions[changes - 1] + 1 if changes else 0
-        failure, self._run_failure = self._run_failure, None
-        # An older state leads to the same failure again, and is then saved right before it.
-        if failure is not None and failure.request == first.number and changes < len(positions):
-            failed = first.commands[positions[changes]]
-            if failed.operation == COMMAND_RUN and failed.subject == failure.graph:
-                self._repair(failure, missing, positions[changes])
+        start = first.changes()[changes - 1] + 1 if changes else 0
         backlog = []
         for logged in missing:
             commands = logged.commands[start if logged is first else 0 :]
@@ -202,8 +194,16 @@ class RecoveringLink(Link):
             backlog.append((logged.number, [x for x in commands if is_awaited or x.operation != COMMAND_READ]))
         return backlog
 
-    def _repair(self, failure: RunFailed, requests: Sequence[_Logged], position: int) -> None:
+    def _leave_out(self, failure: RunFailed) -> None:
+        """Removes a failed run from the log, with what depends on it. It raises JobFailed if that is impossible."""
+        requests = [logged for logged in self._log if logged.number >= failure.request]
+        positions = requests[0].changes()[failure.changes :] if requests else []
+        failed = requests[0].commands[positions[0]] if positions else None
+        # Only a run has an origin. One that has succeeded before has lost it, since the script may use its results.
+        if failed is None or failed.origin is None or failed.subject != failure.graph:
+            raise JobFailed(failure.reason) from None
         first, *later = requests
+        position = positions[0]
         first.commands[position:] = self.repair(failure, first.commands[position:])
         for logged in later:
             logged.commands[:] = self.repair(None, logged.commands)

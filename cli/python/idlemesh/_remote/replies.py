@@ -27,15 +27,17 @@ _MAX_ELEMENTS = 2**31 - 1
 class RunFailed(Error):
     """A command has failed on the mesh. Every later request fails with the same error."""
 
-    def __init__(self, graph: int, node: str, reason: str) -> None:
-        super().__init__(graph, node, reason)
+    def __init__(self, graph: int, request: int, changes: int, node: str, reason: str) -> None:
+        super().__init__(graph, request, changes, node, reason)
         self.graph: int = graph
         """The number of the graph, or -1 if the command was no run."""
+        self.request: int = request
+        """The number of the request that has the command."""
+        self.changes: int = changes
+        """The number of earlier commands in the request that have changed tensors."""
         self.node: str = node
         """The name of the ONNX node, or an empty string."""
         self.reason: str = reason
-        self.request: int = 0
-        """The number of the request that has the command."""
 
     def __str__(self) -> str:
         return f"{self.reason} (in node {self.node})" if self.node else self.reason
@@ -71,7 +73,7 @@ def decode(data: bytes) -> Reply:
         node = reason - trailer.node_bytes
         _require(node >= 0)
         texts = (part.decode(errors="replace") for part in (data[node:reason], data[reason:end]))
-        raise RunFailed(trailer.graph, *texts)
+        raise RunFailed(trailer.graph, trailer.request, trailer.changes, *texts)
     return Reply(memoryview(data)[:end], trailer.status == REPLY_FULL, bool(trailer.is_journaled))
 
 

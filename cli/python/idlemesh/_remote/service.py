@@ -3,13 +3,15 @@
 import threading
 import time
 from collections import deque
+from collections.abc import Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
-from .._base.errors import Error
+from .._base.errors import Error, NotFound, VerificationFailed
 from .._client import caller
 from .._client.jobs import Job, JobStatus
 from .messages import discard_message
+from .replies import decode
 from .usage import Usage
 
 _MAX_MESSAGES = 16  # At most this many messages are in flight.
@@ -33,7 +35,8 @@ class ServiceChannel:
         with self._lock:
             self._unanswered += 1
             self._end_idleness()
-        reply = self._caller.start(message)
+        with self._naming_failed_run():
+            reply = self._caller.start(message)
         self._pending.append((reply, len(message)))
         self._pending_bytes += len(message)
         reply.add_done_callback(self._note_reply)
@@ -53,9 +56,20 @@ class ServiceChannel:
         """Returns the replies that have come. It waits for all of them if asked to, and else until there is room."""
         replies = []
         while self._pending and (waits or self._pending[0][0].done() or self._is_full()):
-            replies.append(self._caller.result(self._pending[0][0]))
+            with self._naming_failed_run():
+                replies.append(self._caller.result(self._pending[0][0]))
             self._pending_bytes -= self._pending.popleft()[1]
         return replies
+
+    @contextmanager
+    def _naming_failed_run(self) -> Iterator[None]:
+        """Raises RunFailed if the service has ended because of a failed run, whose reply it then prints."""
+        try:
+            yield
+        except NotFound:
+            with suppress(ValueError, VerificationFailed, NotFound):
+                decode(bytes.fromhex(self._job.logs().partition("\n")[0]))
+            raise
 
     def _is_full(self) -> bool:
         return len(self._pending) > _MAX_MESSAGES or self._pending_bytes > _MAX_BYTES

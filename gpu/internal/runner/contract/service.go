@@ -80,7 +80,9 @@ type ReplyTrailer struct {
 	// IsJournaled is 1 if the journal has all records of the request so far.
 	IsJournaled uint64
 	// Graph is the number of the graph in a failed command, or -1.
-	Graph                  int64
+	Graph int64
+	// Request is the number of the unfinished request, and Changes counts its commands that have changed tensors.
+	Request, Changes       uint64
 	NodeBytes, ReasonBytes uint64
 }
 

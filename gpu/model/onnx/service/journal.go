@@ -80,7 +80,7 @@ func (s *Service) condition() uint64 {
 	switch {
 	case s.isDiscarded:
 		return contract.StateDiscarded
-	case !s.workspace.IsConsistent():
+	case s.IsTorn():
 		return contract.StateTorn
 	}
 	return contract.StateIntact

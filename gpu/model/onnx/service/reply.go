@@ -78,21 +78,20 @@ func (r *replyWriter) writeFromDevice(header []byte, elements kernel.Operand, si
 	return r.to.WriteFromDevice(elements.Buffer, elements.Offset, int64(size))
 }
 
-// finish writes the trailer. The failure may be nil.
-func (r *replyWriter) finish(f *Failure) error {
+// appendTrailer ends a reply, which has had the given outcome unless the service has failed.
+func (s *Service) appendTrailer(reply []byte, isFull, isJournaled bool) []byte {
 	status := uint64(contract.ReplyComplete)
 	graph := int64(noGraph)
 	var node, reason string
-	if f != nil {
+	if f := s.failure; f != nil {
 		status, graph = contract.ReplyFailed, f.Graph
 		node, reason = truncated(f.Node), truncated(f.Err.Error())
-	} else if r.isFull {
+	} else if isFull {
 		status = contract.ReplyFull
 	}
-	r.pending = append(append(r.pending, node...), reason...)
-	r.pending = appendWords(r.pending, status, wordOf(r.isJournaled), uint64(graph))
-	r.pending = appendWords(r.pending, uint64(len(node)), uint64(len(reason)))
-	return r.flush()
+	reply = append(append(reply, node...), reason...)
+	reply = appendWords(reply, status, wordOf(isJournaled), uint64(graph), s.journal.entries+1, s.journal.changes)
+	return appendWords(reply, uint64(len(node)), uint64(len(reason)))
 }
 
 func truncated(text string) string { return text[:min(len(text), maxReasonBytes)] }

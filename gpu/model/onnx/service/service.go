@@ -74,6 +74,13 @@ func (s *Service) Err() error {
 	return s.failure
 }
 
+// IsTorn reports whether a run has failed after it began to overwrite tensors. Such a state must not be saved, because
+// it would replace the last one that can be continued.
+func (s *Service) IsTorn() bool { return !s.isDiscarded && !s.workspace.IsConsistent() }
+
+// FailedReply returns the reply that a service repeats after its failure.
+func (s *Service) FailedReply() []byte { return s.appendTrailer(nil, false, false) }
+
 // Serve executes a message, and writes its reply. A failed command is reported in the reply, so the error only says
 // that the reply could not be written.
 func (s *Service) Serve(m Message, to Reply) error {
@@ -82,7 +89,8 @@ func (s *Service) Serve(m Message, to Reply) error {
 		s.failure = &Failure{Graph: noGraph, Err: err}
 	}
 	s.workspace.Tidy()
-	return r.finish(s.failure)
+	r.pending = s.appendTrailer(r.pending, r.isFull, r.isJournaled)
+	return r.flush()
 }
 
 // serve parses a message and executes its commands, until one fails or the reply is full. The last message of a request
