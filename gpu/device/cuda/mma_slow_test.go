@@ -84,22 +84,25 @@ func mmaKernel(opcode string, sizes ...int) string {
 func TestInterpreterMMAMatchesCuTe(t *testing.T) {
 	const n = 8
 	var (
-		rows8x8   = layout{[]int{4, 8, 2}, []int{16, 1, 8}}
-		rows8x16  = layout{[]int{4, 8, 4}, []int{32, 1, 8}}
-		rows8x32  = layout{[]int{4, 8, 4, 2}, []int{32, 1, 8, 128}}
-		rows16x16 = layout{[]int{4, 8, 4, 2}, []int{64, 1, 16, 8}}
-		rows16x32 = layout{[]int{4, 8, 4, 2, 2}, []int{64, 1, 16, 8, 256}}
-		rows16x8  = layout{[]int{4, 8, 2, 2}, []int{32, 1, 16, 8}}
+		rows8x8     = layout{[]int{4, 8, 2}, []int{16, 1, 8}}
+		rows8x16    = layout{[]int{4, 8, 4}, []int{32, 1, 8}}
+		rows8x32    = layout{[]int{4, 8, 4, 2}, []int{32, 1, 8, 128}}
+		rows16x16   = layout{[]int{4, 8, 4, 2}, []int{64, 1, 16, 8}}
+		rows16x32   = layout{[]int{4, 8, 4, 2, 2}, []int{64, 1, 16, 8, 256}}
+		rows16x8    = layout{[]int{4, 8, 2, 2}, []int{32, 1, 16, 8}}
+		halves16x16 = layout{[]int{4, 8, 2, 2, 2}, []int{32, 1, 16, 8, 128}}
+		halves8x16  = layout{[]int{4, 8, 2, 2}, []int{16, 1, 8, 64}}
 	)
 	cases := map[string]struct {
 		m, k         int
 		a, b, c      layout
 		element, sum func([]byte, int) []byte
 	}{
-		"m8n8k16.row.col.s32.s8.s8.s32":   {8, 16, rows8x16, rows8x16, rows8x8, appendInt8, appendInt32},
-		"m16n8k16.row.col.s32.s8.s8.s32":  {16, 16, rows16x16, rows8x16, rows16x8, appendInt8, appendInt32},
-		"m16n8k32.row.col.s32.s8.s8.s32":  {16, 32, rows16x32, rows8x32, rows16x8, appendInt8, appendInt32},
-		"m16n8k8.row.col.f32.f16.f16.f32": {16, 8, rows16x8, rows8x8, rows16x8, appendHalf, appendFloat},
+		"m8n8k16.row.col.s32.s8.s8.s32":    {8, 16, rows8x16, rows8x16, rows8x8, appendInt8, appendInt32},
+		"m16n8k16.row.col.s32.s8.s8.s32":   {16, 16, rows16x16, rows8x16, rows16x8, appendInt8, appendInt32},
+		"m16n8k32.row.col.s32.s8.s8.s32":   {16, 32, rows16x32, rows8x32, rows16x8, appendInt8, appendInt32},
+		"m16n8k8.row.col.f32.f16.f16.f32":  {16, 8, rows16x8, rows8x8, rows16x8, appendHalf, appendFloat},
+		"m16n8k16.row.col.f32.f16.f16.f32": {16, 16, halves16x16, halves8x16, rows16x8, appendHalf, appendFloat},
 	}
 	for name, ptx := range shippedModules(t) {
 		for _, used := range regexp.MustCompile(`mma\.sync\.aligned\.(\S+)`).FindAllStringSubmatch(ptx, -1) {

@@ -79,10 +79,11 @@
 #define MESH_CAUSAL_CONV 128 // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 #define MESH_DELTA_RULE 129 // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 #define MESH_GEMM_ROTATED 144 // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands rotated and quantized to 8 bits in blocks of 64 along K
+#define MESH_GEMM_HALF 145 // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
 
 // Flags.
-#define MESH_TRANS_A 0x1 // Gemm, GemmRotated: A is stored K×M
-#define MESH_TRANS_B 0x2 // Gemm, GemmExperts, GemmRotated: B is stored N×K
+#define MESH_TRANS_A 0x1 // Gemm, GemmRotated, GemmHalf: A is stored K×M
+#define MESH_TRANS_B 0x2 // Gemm, GemmExperts, GemmRotated, GemmHalf: B is stored N×K
 #define MESH_FLAG_RELU 0x10 // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 #define MESH_FLAG_GELU 0x20 // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 #define MESH_FLAG_SILU 0x30 // Gemm: v·sigmoid(v)
@@ -93,11 +94,12 @@
 #define MESH_LANES 0x4 // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 #define MESH_CHAIN 0x8 // GemmGGUF: always use a single sum, as for M > FewRows
 #define MESH_ACCUMULATE 0x1 // GemmGGUFBack: add the product to Dst
-#define MESH_ADD_TO 0x4 // GemmRotated: start the sum from Dst
+#define MESH_ADD_TO 0x4 // GemmRotated, GemmHalf: start the sum from Dst
 #define MESH_MASKED 0x2 // SDPA: B ends with a mask that is added to the scores
 #define MESH_MASK_BY_SEQUENCE 0x4 // SDPA: the mask differs between sequences
 #define MESH_MASK_BY_HEAD 0x8 // SDPA: the mask differs between heads
 #define MESH_MASK_BY_TOKEN 0x10 // SDPA: the mask differs between tokens
+#define MESH_HALF_SCORES 0x20 // SDPA: the sums over a head are those of GemmHalf
 
 // Element types.
 #define MESH_TYPE_F32 0

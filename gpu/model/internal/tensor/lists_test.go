@@ -39,7 +39,7 @@ func TestSplitDividesCommandsThatExceedTheLimits(t *testing.T) {
 
 // The gradient of a large vocabulary's head is a longer sum than one command takes, even if it has few rows.
 func TestSplitDividesALongInt8Sum(t *testing.T) {
-	c := selftest.Rotated(kernel.Q6K, 0, 128, 256, 151936)
+	c := int8Product(kernel.Q6K, 0, 128, 256, 151936)
 	c.Dst.Buffer, c.A.Buffer, c.B.Buffer = 1, 2, 3
 	checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return math.MaxInt64 }}
 	lists, cost := SplitWithCost([]kernel.Command{c})
@@ -57,10 +57,10 @@ func TestPartsGiveTheBitsOfTheWhole(t *testing.T) {
 		return c
 	}
 	for _, c := range []kernel.Command{
-		biased(selftest.Rotated(kernel.BF16, kernel.TransB, 3, 5, 1056)), selftest.Rotated(kernel.Q6K, 0, 3, 768, 5),
-		biased(selftest.Rotated(kernel.F32, kernel.TransB, 3, 515, 70)), selftest.Rotated(kernel.MXFP4, 0, 3, 96, 700),
-		selftest.Rotated(kernel.F32, kernel.TransA|kernel.AddTo, 515, 3, 70), selftest.Rotated(kernel.F32, 0, 515, 3, 70),
-		selftest.Rotated(kernel.F32, kernel.TransA, 3, 5, 515),
+		biased(int8Product(kernel.BF16, kernel.TransB, 3, 5, 1056)), int8Product(kernel.Q6K, 0, 3, 768, 5),
+		biased(int8Product(kernel.F32, kernel.TransB, 3, 515, 70)), int8Product(kernel.MXFP4, 0, 3, 96, 700),
+		int8Product(kernel.F32, kernel.TransA|kernel.AddTo, 515, 3, 70), int8Product(kernel.F32, 0, 515, 3, 70),
+		int8Product(kernel.F32, kernel.TransA, 3, 5, 515),
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 5, N: 7, K: 33, C: selftest.Present},
 		{Op: kernel.Gemm, Flags: kernel.TransA, M: 5, N: 7, K: 33},
 		{Op: kernel.Gemm, M: 2, N: 7, K: 3, L: 3, Params: [10]uint32{kernel.GemmBatchA: 6, kernel.GemmBatchB: 21}},
@@ -94,4 +94,8 @@ func (d dividing) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 		return nil
 	}
 	return d.Backend.Launch(stop, parts)
+}
+
+func int8Product(t kernel.DType, flags uint16, m, n, k uint32) kernel.Command {
+	return selftest.Scaled(kernel.GemmRotated, t, flags, m, n, k)
 }

@@ -79,10 +79,11 @@ pub const GEMM_EXPERTS: u16 = 114; // Dst[i,·] = A[i,·]·B[C[i],·,·] for i <
 pub const CAUSAL_CONV: u16 = 128; // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 pub const DELTA_RULE: u16 = 129; // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 pub const GEMM_ROTATED: u16 = 144; // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands rotated and quantized to 8 bits in blocks of 64 along K
+pub const GEMM_HALF: u16 = 145; // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
 
 // Flags.
-pub const TRANS_A: u16 = 0x1; // Gemm, GemmRotated: A is stored K×M
-pub const TRANS_B: u16 = 0x2; // Gemm, GemmExperts, GemmRotated: B is stored N×K
+pub const TRANS_A: u16 = 0x1; // Gemm, GemmRotated, GemmHalf: A is stored K×M
+pub const TRANS_B: u16 = 0x2; // Gemm, GemmExperts, GemmRotated, GemmHalf: B is stored N×K
 pub const FLAG_RELU: u16 = 0x10; // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 pub const FLAG_GELU: u16 = 0x20; // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 pub const FLAG_SILU: u16 = 0x30; // Gemm: v·sigmoid(v)
@@ -93,11 +94,12 @@ pub const CAUSAL: u16 = 0x1; // Attention, SDPA: token i attends only to rows up
 pub const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 pub const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
 pub const ACCUMULATE: u16 = 0x1; // GemmGGUFBack: add the product to Dst
-pub const ADD_TO: u16 = 0x4; // GemmRotated: start the sum from Dst
+pub const ADD_TO: u16 = 0x4; // GemmRotated, GemmHalf: start the sum from Dst
 pub const MASKED: u16 = 0x2; // SDPA: B ends with a mask that is added to the scores
 pub const MASK_BY_SEQUENCE: u16 = 0x4; // SDPA: the mask differs between sequences
 pub const MASK_BY_HEAD: u16 = 0x8; // SDPA: the mask differs between heads
 pub const MASK_BY_TOKEN: u16 = 0x10; // SDPA: the mask differs between tokens
+pub const HALF_SCORES: u16 = 0x20; // SDPA: the sums over a head are those of GemmHalf
 
 // Element types.
 pub const TYPE_F32: u8 = 0;
