@@ -64,7 +64,7 @@ func run(oldDir, newDir string) error {
 
 // describesRelease matches a new value of a constant whose purpose is to say what the current release supports.
 var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|` +
-	`gpu/kernel\.LatestVersion|gpu/model/train/finetune\.Signature): value changed `)
+	`gpu/kernel\.(LatestVersion|MathUsage)|gpu/model/train/finetune\.Signature): value changed `)
 
 // supported lists the packages that docs/sdk.md promises.
 var supported = []string{
