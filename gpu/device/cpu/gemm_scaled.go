@@ -75,13 +75,13 @@ func (o *call) multiplyScaled(op kernel.Op, m, n int, whole scaledProduct) {
 			if len(whole.bias) > 0 {
 				p.bias = whole.bias[column:]
 			}
-			o.multiplyPanels()
+			o.multiplyScaledPanels()
 		}
 	}
 	*p = scaledProduct{} // The call outlives the buffers.
 }
 
-func (o *call) multiplyPanels() {
+func (o *call) multiplyScaledPanels() {
 	p := &o.scaled
 	g := grid{height: scaledTaskRows, rowBlocks: ceilDiv(p.a.count, scaledTaskRows)}
 	across := max(ceilDiv(p.b.count, scaledTaskColumns), ceilDiv(4*o.threads, g.rowBlocks))
