@@ -4,6 +4,13 @@
 static inline void mesh_require_version6(void) {}
 static inline void mesh_require_version7(void) {}
 
+// mesh_require_version9 makes the module's jobs ask for the kernel table that has gemm_half. The compiler may not
+// remove the volatile access, so the text stays in the binary.
+static inline void mesh_require_version9(void) {
+  const char *volatile marker = "needs the array kernels of table version 9";
+  (void)marker;
+}
+
 // mesh_typed returns the operand with an element type, such as MESH_TYPE_BF16.
 static inline mesh_operand mesh_typed(mesh_operand o, uint8_t type) {
   o.type = type;

@@ -9,6 +9,13 @@ pub fn require_version6() {}
 /// Does nothing, because every new job has version 7 of the kernel table.
 pub fn require_version7() {}
 
+/// Makes the module's jobs ask for version 9 of the kernel table, which has `gemm_half`.
+pub fn require_version9() {
+    let marker = "needs the array kernels of table version 9";
+    // The compiler may not remove a volatile read, so the text stays in the binary.
+    unsafe { std::ptr::read_volatile(&marker.as_ptr()) };
+}
+
 /// Replaces only the type F32, so that the device still refuses an operand of a conflicting type.
 pub fn default_type(o: Operand, kind: u8) -> Operand {
     match o.kind {

@@ -25,7 +25,7 @@ pub use abi::{TYPE_F32, TYPE_I32};
 pub use array::{Array, Plain};
 pub use call::{serve_call, Call};
 pub use command::{Command, Operand};
-pub use encode::{require_version6, require_version7};
+pub use encode::{require_version6, require_version7, require_version9};
 pub use npy::Npy;
 pub use rng::Rng;
 pub use split::submit_all;

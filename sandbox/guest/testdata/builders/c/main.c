@@ -15,6 +15,7 @@ static void submit_list(const mesh_command *list, size_t n) {
 static void submit(mesh_command c) { submit_list(&c, 1); }
 
 int main(void) {
+  mesh_require_version9();
   for (int i = 0; i < 4; i++) buffers[i] = mesh_alloc(1 << 28);
   mesh_expr x = mesh_expr_load_a(0), y = mesh_expr_load_b(1), z = mesh_expr_load_c(7);
   mesh_expr yes = mesh_expr_apply(mesh_expr_sub(mesh_expr_mul(x, x), mesh_expr_constant(1.5)), MESH_UNARY_RELU);

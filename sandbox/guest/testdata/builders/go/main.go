@@ -24,6 +24,7 @@ func submit(cmds ...kernel.Command) {
 }
 
 func main() {
+	kernel.RequireVersion9()
 	var device guest.Device
 	var err error
 	for i := range buffers {

@@ -10,6 +10,7 @@ fn submit(list: &[Command]) {
 }
 
 fn main() {
+    idlemesh::require_version9();
     let buffers = [(); 4].map(|_| Buffer::alloc(1 << 28).unwrap());
     let operand = |index: usize, kind| buffers[index].at().typed(kind);
     let (x, y, z) = (Expr::load_a(0), Expr::load_b(1), Expr::load_c(7));
