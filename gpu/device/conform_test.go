@@ -152,6 +152,31 @@ func (b *decayingBackend) Read(h kernel.Buffer, off uint64, p []byte) error {
 	return err
 }
 
+func TestLoadTestComparesInnerBuffersOnTheDevice(t *testing.T) {
+	b := &decayingBackend{cpu.New(0), 0}
+	defer b.Close()
+	out, err := b.Alloc(2 * loadChunk)
+	if err != nil {
+		t.Fatal(err)
+	}
+	load := &loadTest{b: b, out: out, progress: func(Step) {}}
+	if err := errors.Join(load.fill(t.Context(), 3), load.verify(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	if reads := -b.nth; reads != 2*loadBuffer/loadChunk {
+		t.Errorf("the host has read %d chunks, want those of two buffers", reads)
+	}
+	lastWord := make([]byte, 4)
+	errRead := b.Read(load.buffers[1], loadBuffer-4, lastWord)
+	lastWord[0] ^= 1
+	if err := errors.Join(errRead, b.Write(load.buffers[1], loadBuffer-4, lastWord)); err != nil {
+		t.Fatal(err)
+	}
+	if err := load.compareOnDevice(1); err == nil || !strings.Contains(err.Error(), "248 MiB into") {
+		t.Errorf("got %v, want a change in the last chunk of the second buffer", err)
+	}
+}
+
 func TestLoadTestFindsAChangedBit(t *testing.T) {
 	for nth, says := range map[int]string{0: "", 3: "16 MiB into"} {
 		d := New(&decayingBackend{cpu.New(0), nth}, 0)

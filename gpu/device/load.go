@@ -2,6 +2,7 @@ package device
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -21,6 +22,10 @@ type Load struct {
 const (
 	// loadBuffer is the size in bytes of the buffers that fill the memory, and loadChunk that of a transfer.
 	loadBuffer, loadChunk = 128 << 20, 8 << 20
+	// loadShift is the distance in bytes between the places in the pattern at which two successive buffers start.
+	loadShift = 256
+	// loadRow is the number of differences that the device sums for the host.
+	loadRow = 4096
 	// loadHeadroom is the memory in bytes that a load test leaves to the matmul's result and to the driver.
 	loadHeadroom = 256 << 20
 	// hostLoad is the most bytes that a load test fills on a device whose memory is the host's.
@@ -34,6 +39,9 @@ const (
 // LoadTest fills the device's memory with a pattern, repeats matmuls on it for about the given duration, and reads the
 // pattern back, as gpu-burn does. It returns an error if a matmul's results vary or a byte has changed. If most is not
 // zero, it limits the bytes to fill.
+//
+// The host writes only the first buffer. The device copies the others from it and compares them with it, because
+// transfers of all memory would take minutes on a large GPU.
 func (d *Device) LoadTest(ctx context.Context, limit time.Duration, most uint64, progress func(Step)) (Load, error) {
 	out, err := d.b.Alloc(4 * maxLoadSize * maxLoadSize)
 	if err != nil {
@@ -87,54 +95,126 @@ func (t *loadTest) free() {
 }
 
 // loadPattern fills p with the contents of a buffer from an offset. They are float32 values of magnitude 0.5 to 1 that
-// depend on their address, so that two addresses which share a memory cell are noticed.
+// depend on the buffer and the offset, so that two addresses which share a memory cell are noticed.
 func loadPattern(p []byte, buffer, offset int) {
 	const signAndMantissa, exponent, goldenRatio = 0x807fffff_807fffff, 0x3f000000_3f000000, 0x9e3779b97f4a7c15
-	first := uint64(buffer)*loadBuffer + uint64(offset)
+	first := uint64(buffer)*loadShift + uint64(offset)
 	for i := 0; i < len(p); i += 8 {
 		x := (first + uint64(i) + 1) * goldenRatio
 		binary.LittleEndian.PutUint64(p[i:], (x^x>>29)&signAndMantissa|exponent)
 	}
 }
 
-// fill allocates count buffers of loadBuffer bytes, and writes the pattern that verify expects to each.
+// fill allocates count buffers of loadBuffer bytes, and gives each its pattern. The first is longer than that, so that
+// it contains the patterns of all.
 func (t *loadTest) fill(ctx context.Context, count int) error {
-	chunk := make([]byte, loadChunk)
 	for i := 0; i < count && ctx.Err() == nil; i++ {
 		t.progress(Step{Done: i, Total: count, Name: "filling the memory"})
-		b, err := t.b.Alloc(loadBuffer)
+		size := loadBuffer
+		if i == 0 {
+			size += (count - 1) * loadShift
+		}
+		b, err := t.b.Alloc(uint64(size))
 		if err != nil {
 			return fmt.Errorf("only %d of the %d MiB that the device offers can be allocated: %w",
 				uint64(i)*loadBuffer>>20, uint64(count)*loadBuffer>>20, err)
 		}
 		t.buffers = append(t.buffers, b)
-		for at := 0; at < loadBuffer; at += loadChunk {
-			loadPattern(chunk, i, at)
-			if err := t.b.Write(b, uint64(at), chunk); err != nil {
-				return err
-			}
+		if i == 0 {
+			err = t.writePattern(size)
+		} else {
+			err = t.b.Launch(nil, []kernel.Command{{
+				Op: kernel.Copy, M: loadBuffer / (4 * loadRow), N: loadRow, Dst: operand(b, 0), A: t.source(i, 0),
+			}})
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return ctx.Err()
 }
 
-// verify reads back the buffers that fill has written, and fails at the first chunk that differs from the pattern.
+// writePattern transfers the first buffer's pattern.
+func (t *loadTest) writePattern(size int) error {
+	chunk := make([]byte, loadChunk)
+	for at := 0; at < size; at += loadChunk {
+		part := chunk[:min(loadChunk, size-at)]
+		loadPattern(part, 0, at)
+		if err := t.b.Write(t.buffers[0], uint64(at), part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// source returns the place in the first buffer that has the pattern of another buffer from an offset.
+func (t *loadTest) source(buffer, offset int) kernel.Operand {
+	return operand(t.buffers[0], uint64(buffer*loadShift+offset))
+}
+
+// verify fails at the first buffer that differs from its pattern. The host reads the first and the last buffer itself,
+// so that a device whose kernels write nothing cannot pass.
 func (t *loadTest) verify(ctx context.Context) error {
-	got, want := make([]byte, loadChunk), make([]byte, loadChunk)
 	for i := 0; i < len(t.buffers) && ctx.Err() == nil; i++ {
-		t.progress(Step{Done: i, Total: len(t.buffers), Name: "reading the memory back"})
-		for at := 0; at < loadBuffer; at += loadChunk {
-			if err := t.b.Read(t.buffers[i], uint64(at), got); err != nil {
-				return err
-			}
-			loadPattern(want, i, at)
-			if !bytes.Equal(got, want) {
-				return fmt.Errorf("the memory has changed %d MiB into the pattern: %w",
-					(uint64(i)*loadBuffer+uint64(at))>>20, selftest.Compare(got, want, 0))
-			}
+		t.progress(Step{Done: i, Total: len(t.buffers), Name: "comparing the memory"})
+		compare := t.compareOnDevice
+		if i == 0 || i == len(t.buffers)-1 {
+			compare = t.compareOnHost
+		}
+		if err := compare(i); err != nil {
+			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// compareOnHost reads a buffer back, and fails at the first chunk that differs from the pattern.
+func (t *loadTest) compareOnHost(buffer int) error {
+	got, want := make([]byte, loadChunk), make([]byte, loadChunk)
+	for at := 0; at < loadBuffer; at += loadChunk {
+		if err := t.b.Read(t.buffers[buffer], uint64(at), got); err != nil {
+			return err
+		}
+		loadPattern(want, buffer, at)
+		if !bytes.Equal(got, want) {
+			return fmt.Errorf("the memory has changed %d MiB into the pattern: %w",
+				(uint64(buffer)*loadBuffer+uint64(at))>>20, selftest.Compare(got, want, 0))
+		}
+	}
+	return nil
+}
+
+// compareOnDevice has the device sum the squared differences between a buffer and its source. The least that a changed
+// bit can add is 2⁻⁴⁸, which float32 holds.
+func (t *loadTest) compareOnDevice(buffer int) error {
+	const words, rows = loadChunk / 4, loadChunk / 4 / loadRow
+	differences := operand(t.out, 0)
+	subtract := kernel.Command{Op: kernel.Binary, M: 1, N: 1, K: 1, L: words, Dst: differences, Params: [10]uint32{
+		kernel.BinaryFunction: kernel.Minus, kernel.BinaryLastStrideA: 1, kernel.BinaryLastStrideB: 1,
+	}}
+	sum := kernel.Command{
+		Op: kernel.Reduce, M: rows, N: loadRow, K: 1, A: differences,
+		Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceSquares},
+	}
+	var cmds []kernel.Command
+	var sumBytes uint64
+	for at := 0; at < loadBuffer; at += loadChunk {
+		subtract.A = operand(t.buffers[buffer], uint64(at))
+		subtract.B = t.source(buffer, at)
+		sum.Dst = operand(t.out, loadChunk+sumBytes)
+		cmds = append(cmds, subtract, sum)
+		sumBytes += 4 * rows
+	}
+	if err := t.b.Launch(nil, cmds); err != nil {
+		return err
+	}
+	sums := make([]byte, sumBytes)
+	if err := t.b.Read(t.out, loadChunk, sums); err != nil || bytes.Count(sums, []byte{0}) == len(sums) {
+		return err
+	}
+	return cmp.Or(t.compareOnHost(buffer), fmt.Errorf(
+		"the device finds a change in the %d MiB from %d MiB into the pattern, and the host finds none there",
+		loadBuffer>>20, uint64(buffer)*loadBuffer>>20))
 }
 
 // burn repeats one round until the limit has passed, and returns the number of repetitions.
