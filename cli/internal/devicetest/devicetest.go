@@ -74,6 +74,7 @@ type tester struct {
 	device  *sandbox.Device
 	hello   frame.Hello
 	report  Report
+	began   time.Time
 	current string // name of the running check
 
 	mu sync.Mutex // serialises the calls of Config.Progress
@@ -91,7 +92,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	}
 	defer os.RemoveAll(dir)
 	c.Workers.Dir, c.Workers.Spares, c.Workers.Log = dir, -1, slog.New(slog.DiscardHandler)
-	t := &tester{cfg: c, pool: sandbox.NewPool(c.Workers), report: Report{Short: c.Short}}
+	t := &tester{cfg: c, pool: sandbox.NewPool(c.Workers), report: Report{Short: c.Short}, began: time.Now()}
 	t.device = t.pool.Devices()[0]
 	defer closePool(t.pool)
 	for _, check := range []struct {
@@ -101,7 +102,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 		{"driver", t.open}, {"conformance", t.conformance}, {"self-test", t.selfTest},
 		{"own kernels", t.ownKernels},
 		{"language model", t.languageModel}, {"training", t.training}, {"two tenants", t.twoTenants},
-		{"hand-back", t.handBack}, {"load", t.load}, {"benchmarks", t.benchmarks},
+		{"hand-back", t.handBack}, {"benchmarks", t.benchmarks}, {"load", t.load},
 	} {
 		t.current = check.name
 		t.progress(0, 0, "starting")

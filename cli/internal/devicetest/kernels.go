@@ -84,22 +84,33 @@ func (t *tester) ownKernels(ctx context.Context) (string, error) {
 	return "the device's compiler gives the CPU's results", err
 }
 
-// The load test repeats its matmuls for loadTime, which is long enough for a GPU to reach its working temperature.
-// Other devices have no such concern.
-const loadTime, briefLoadTime = 2 * time.Minute, 2 * time.Second
+const (
+	// testTime is the time within which the checks of a GPU should end. It leaves 20 s of four minutes to the checks of
+	// the machine, and to filling and comparing the memory.
+	testTime = 220 * time.Second
+	// A GPU repeats the load test's matmuls for what is left of testTime, within these bounds, to warm up. Other
+	// devices have no such concern, and take briefLoadTime.
+	minLoadTime, maxLoadTime = 10 * time.Second, time.Minute
+	briefLoadTime            = 2 * time.Second
+)
+
+// loadTime returns the duration of a GPU's load test, given that of the earlier checks.
+func loadTime(elapsed time.Duration) time.Duration {
+	return min(max(testTime-elapsed, minLoadTime), maxLoadTime)
+}
 
 // load runs the load test, which looks for faults of memory and arithmetic, and describes what it has covered.
 func (t *tester) load(ctx context.Context) (string, error) {
 	if err := t.device.StopIdleWorkers(ctx); err != nil {
 		return "", err
 	}
-	limit := loadTime
+	limit := loadTime(time.Since(t.began))
 	if t.cfg.Short || t.report.Simulated || !t.hello.Driver {
 		limit = briefLoadTime
 	}
 	load, err := t.device.LoadTest(ctx, limit, t.cfg.Short, t.step)
-	return fmt.Sprintf("%d MiB kept their pattern, and %d rounds of matmuls gave the same bits",
-		load.Filled>>20, load.Rounds), err
+	return fmt.Sprintf("%d MiB kept their pattern, and %d rounds of matmuls in %v gave the same bits",
+		load.Filled>>20, load.Rounds, limit.Round(time.Second)), err
 }
 
 // benchTime is the duration of each of the two sets of benchmarks.
