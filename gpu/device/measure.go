@@ -26,6 +26,8 @@ type benchmark struct {
 	setup   func() error
 	runOnce func(part uint32) (uint64, error)
 	result  *uint64 // receives the median work done per second
+	// grow enlarges the full workload, and reports whether it could. It is nil if the size is fixed.
+	grow func() (bool, error)
 }
 
 const (
@@ -35,23 +37,44 @@ const (
 	initialDivisor = 256
 	// copySize is the number of bytes that the transfer benchmarks copy per call.
 	copySize = 16 << 20
+	// On a GPU, a workload grows until it takes fillTime. A shorter one leaves cores idle while it starts and ends.
+	// One that cannot grow is queued up to maxQueuedRuns times, so that the device does not wait for the host.
+	fillTime      = 4 * time.Millisecond
+	maxQueuedRuns = 16
 )
 
 // A bench holds the session and buffers that are used to benchmark a device.
 type bench struct {
 	s            *Session
 	vram         uint64
+	busy         time.Duration // device time of the lists that the current run has submitted
+	extraRuns    int           // how often submit queues a list again
+	spare        uint64        // bytes that a grown workload may allocate; zero unless the device is a GPU
+	rows         uint32        // of the matrix that the benchmarks of memory read
+	side         uint32        // of the matrices in the GEMM benchmark
 	a, b, c      kernel.Buffer
 	host         []byte
 	token        []kernel.Command
 	cmdsPerLayer int // number of decode commands per transformer layer
 }
 
-// Measure benchmarks the device for about the given duration. The device must be otherwise idle. The benchmarks run
-// through a Session, so they include the same validation overhead as real runs. Each result is the median of several
+// newBench returns a bench with the initial sizes, which suit a CPU. The caller must close its session.
+func (d *Device) newBench() *bench {
+	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota, side: minGEMMSide}
+	x.rows = uint32(min(x.vram/4, minStream) / (4 * columns))
+	if info := d.Info(); info.Backend != "cpu" && !info.Simulated {
+		free, _ := d.Check() // A device that fails here also fails the first benchmark.
+		x.spare = min(d.maxQuota, cmp.Or(free, d.maxQuota)) / 2
+	}
+	return x
+}
+
+// Measure benchmarks the device for about the given duration. The device must be otherwise idle. Kernels are timed by
+// the device's events if it has any, and transfers by the host's clock. Each result is the median of several
 // repetitions. If the report callback is not nil, it is called before each step.
 func (d *Device) Measure(ctx context.Context, limit time.Duration, report func(Step)) (m kernel.Measured, err error) {
-	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota, host: make([]byte, copySize)}
+	x := d.newBench()
+	x.host = make([]byte, copySize)
 	defer context.AfterFunc(ctx, func() { x.s.Close() })()
 	defer x.s.Close()
 	err = x.runAll(ctx, x.benchmarks(&m), limit, report)
@@ -73,23 +96,27 @@ func (x *bench) runAll(ctx context.Context, all []benchmark, limit time.Duration
 
 func (x *bench) benchmarks(m *kernel.Measured) []benchmark {
 	return []benchmark{
-		{"copies to the device", x.setupCopy, x.write, &m.Write},
-		{"copies from the device", nil, x.read, &m.Read},
-		{"memory", x.setupGEMV, x.gemv, &m.Bandwidth},
-		{"products", x.setupGEMM, x.gemm(kernel.Gemm), &m.FLOPS},
-		{"tokens", x.setupDecode, x.decode, &m.Tokens},
+		{"copies to the device", x.setupCopy, x.write, &m.Write, nil},
+		{"copies from the device", nil, x.read, &m.Read, nil},
+		{"memory", x.setupGEMV, x.gemv, &m.Bandwidth, x.growRows(1, x.setupGEMV)},
+		{"products", x.setupGEMM, x.gemm(kernel.Gemm), &m.FLOPS, x.growSide},
+		{"tokens", x.setupDecode, x.decode, &m.Tokens, nil},
 	}
 }
 
 // run repeats benchmark t for about the duration limit and returns the median work done per second.
 func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint64, error) {
 	end := time.Now().Add(limit)
+	x.extraRuns = 0
 	if t.setup != nil {
 		if err := t.setup(); err != nil {
 			return 0, err
 		}
 	}
 	part, err := x.calibrate(ctx, t, limit/(2*minRepeats))
+	if err == nil && part == 1 {
+		err = x.fillDevice(ctx, t)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -97,7 +124,7 @@ func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint
 	end = time.Now().Add(max(time.Until(end), limit/2))
 	var rates []float64
 	for len(rates) < minRepeats || len(rates) < maxRepeats && time.Now().Before(end) {
-		rate, _, err := t.rate(ctx, part)
+		rate, _, err := x.rate(ctx, t, part)
 		if err != nil {
 			return 0, err
 		}
@@ -110,14 +137,14 @@ func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint
 // calibrate sizes benchmark t so that one run takes about limit or less. It returns the number by which to divide the
 // full workload. The first run is an untimed warm-up, because the device may have to compile kernels.
 func (x *bench) calibrate(ctx context.Context, t benchmark, limit time.Duration) (uint32, error) {
-	if _, _, err := t.rate(ctx, initialDivisor); err != nil {
+	if _, _, err := x.rate(ctx, t, initialDivisor); err != nil {
 		return 0, err
 	}
 	for part := uint32(initialDivisor); ; part /= 4 {
-		_, took, err := t.rate(ctx, part)
+		_, took, err := x.rate(ctx, t, part)
 		// A small workload runs at a fraction of the device's speed, so one interrupted run must not end the search.
 		for try := 1; try < minRepeats && err == nil && part > 1 && 4*took > limit && took < 4*limit; try++ {
-			_, took, err = t.rate(ctx, part)
+			_, took, err = x.rate(ctx, t, part)
 		}
 		if err != nil || part == 1 || 4*took > limit {
 			return part, err
@@ -125,13 +152,42 @@ func (x *bench) calibrate(ctx context.Context, t benchmark, limit time.Duration)
 	}
 }
 
-func (t benchmark) rate(ctx context.Context, part uint32) (rate float64, took time.Duration, err error) {
+// fillDevice enlarges or repeats the workload of benchmark t on a GPU, until it takes fillTime.
+func (x *bench) fillDevice(ctx context.Context, t benchmark) error {
+	for x.spare > 0 {
+		shortest := time.Duration(math.MaxInt64)
+		for range minRepeats {
+			_, took, err := x.rate(ctx, t, 1)
+			if err != nil {
+				return err
+			}
+			shortest = min(shortest, took)
+		}
+		if shortest >= fillTime {
+			return nil
+		}
+		if t.grow != nil {
+			if hasGrown, err := t.grow(); err != nil {
+				return err
+			} else if hasGrown {
+				continue
+			}
+		}
+		x.extraRuns = int(min(fillTime/shortest, maxQueuedRuns-1))
+		return nil
+	}
+	return nil
+}
+
+// rate runs benchmark t once. Its time is the device's if it has submitted kernels, and otherwise the host's.
+func (x *bench) rate(ctx context.Context, t benchmark, part uint32) (rate float64, took time.Duration, err error) {
 	if ctx.Err() != nil {
 		return 0, 0, ctx.Err()
 	}
+	x.busy = 0
 	begin := time.Now()
 	n, err := t.runOnce(part)
-	took = max(time.Since(begin), 1)
+	took = cmp.Or(x.busy, time.Since(begin), 1)
 	return float64(n) / took.Seconds(), took, err
 }
 
@@ -154,12 +210,18 @@ func (x *bench) realloc(sizes ...uint64) error {
 	return nil
 }
 
-func (x *bench) submit(cmds ...kernel.Command) error {
-	ev, err := x.s.Submit(cmds)
-	if err != nil {
-		return err
+// submit runs a list, and adds its device time to x.busy. That is the mean time if the list is repeated.
+func (x *bench) submit(cmds ...kernel.Command) (err error) {
+	before, runs := x.s.Spent().Busy, 1+x.extraRuns
+	var last kernel.Event
+	for range runs {
+		if last, err = x.s.Submit(cmds); err != nil {
+			return err
+		}
 	}
-	return x.s.Wait(context.Background(), ev)
+	err = x.s.Wait(context.Background(), last)
+	x.busy += time.Duration((x.s.Spent().Busy - before) / uint64(runs))
+	return err
 }
 
 func (x *bench) setupCopy() error { return x.realloc(copySize) }
@@ -175,12 +237,24 @@ func (x *bench) read(part uint32) (uint64, error) {
 // columns is the row length of the matrix used to measure memory bandwidth.
 const columns = 4096
 
-// rows returns the row count of the matrix that the memory bandwidth benchmark reads. The matrix takes 256 MiB, to
-// exceed the hardware caches, but at most a quarter of the device's memory quota.
-func (x *bench) rows() uint32 { return uint32(min(x.vram/4, 256<<20) / (4 * columns)) }
+// That matrix starts with minStream bytes, to exceed the hardware caches, but with at most a quarter of the device's
+// memory quota. On a GPU it may grow to maxStream.
+const minStream, maxStream = 256 << 20, 2 << 30
+
+// growRows returns a function that doubles the matrix. The given setup allocates that many buffers of its size.
+func (x *bench) growRows(buffers uint64, setup func() error) func() (bool, error) {
+	return func() (bool, error) {
+		size := 4 * columns * 2 * uint64(x.rows)
+		if size > maxStream || buffers*size > x.spare {
+			return false, nil
+		}
+		x.rows *= 2
+		return true, setup()
+	}
+}
 
 func (x *bench) setupGEMV() error {
-	n := uint64(x.rows())
+	n := uint64(x.rows)
 	if n == 0 {
 		return fmt.Errorf("%w: %d bytes is too little memory to run the benchmark", ErrQuota, x.vram)
 	}
@@ -188,35 +262,49 @@ func (x *bench) setupGEMV() error {
 		return err
 	}
 	ones := kernel.Command{
-		Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0),
+		Op: kernel.Fill, M: x.rows, N: columns, Dst: operand(x.a, 0),
 		Params: [10]uint32{kernel.FillBits: math.Float32bits(1)},
 	}
 	return x.submit(ones, randomFill(x.b, columns))
 }
 
 func (x *bench) gemv(part uint32) (uint64, error) {
-	n := max(1, x.rows()/part)
+	n := max(1, x.rows/part)
 	return 4 * columns * uint64(n), x.submit(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB,
 		M: 1, N: n, K: columns,
 		Dst: operand(x.c, 0), A: operand(x.b, 0), B: operand(x.a, 0)})
 }
 
-// gemmSize is the dimension of the square matrices in the GEMM benchmark. One multiplication takes about 50 ms on a
-// CPU and a few milliseconds on a GPU.
-const gemmSize = 1536
+// The square matrices of the GEMM benchmark start with a side of minGEMMSide, whose product takes about 50 ms on a CPU.
+// On a GPU they may grow to maxGEMMSide, which has 576 tiles of 128 × 128. A larger product would exceed the
+// kernel.MaxFLOP that a tenant's list may cost.
+const minGEMMSide, maxGEMMSide = 1536, 3072
 
 func (x *bench) setupGEMM() error {
-	const size = 4 * gemmSize * gemmSize
+	elements := x.side * x.side
+	size := 4 * uint64(elements)
 	if err := x.realloc(size, size, size); err != nil {
 		return err
 	}
-	return x.submit(randomFill(x.a, gemmSize*gemmSize), randomFill(x.b, gemmSize*gemmSize))
+	return x.submit(randomFill(x.a, elements), randomFill(x.b, elements))
+}
+
+// growSide doubles the side of the matrices.
+func (x *bench) growSide() (bool, error) {
+	const matrices = 3
+	side := 2 * uint64(x.side)
+	if side > maxGEMMSide || matrices*4*side*side > x.spare {
+		return false, nil
+	}
+	x.side *= 2
+	return true, x.setupGEMM()
 }
 
 func (x *bench) gemm(op kernel.Op) func(part uint32) (uint64, error) {
 	return func(part uint32) (uint64, error) {
-		m := gemmSize / part
-		return 2 * gemmSize * gemmSize * uint64(m), x.submit(kernel.Command{Op: op, M: m, N: gemmSize, K: gemmSize,
+		m := x.side / part
+		flop := 2 * uint64(m) * uint64(x.side) * uint64(x.side)
+		return flop, x.submit(kernel.Command{Op: op, M: m, N: x.side, K: x.side,
 			Dst: operand(x.c, 0), A: operand(x.a, 0), B: operand(x.b, 0)})
 	}
 }

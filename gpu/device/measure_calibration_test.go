@@ -1,9 +1,12 @@
 package device
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"idlemesh/gpu/kernel"
 )
 
 // The simulated device has a slow setup and a fixed cost for each run, and two runs in a row are interrupted.
@@ -30,6 +33,67 @@ func TestInterruptionDoesNotLowerTheMeasuredSpeed(t *testing.T) {
 			if got := measure(run); got != want {
 				t.Errorf("an interruption of run %d gives %d, want %d", run, got, want)
 			}
+		}
+	})
+}
+
+// The simulated GPU has a fixed cost for each launch, and its events leave out the host's time.
+func TestWorkloadGrowsUntilItFillsAGPU(t *testing.T) {
+	const speed, launch, host = 1e12, 50 * time.Microsecond, time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		for spare, want := range map[uint64]uint64{0: 1e7, 1e8: 8e7, 1e12: 512e7} {
+			x, size := &bench{spare: spare}, uint64(1e7)
+			rate, err := x.run(t.Context(), benchmark{
+				runOnce: func(part uint32) (uint64, error) {
+					work := size / uint64(part)
+					x.busy = launch + time.Duration(work*1e9/speed)
+					time.Sleep(host + x.busy)
+					return work, nil
+				},
+				grow: func() (bool, error) {
+					if 2*size > spare {
+						return false, nil
+					}
+					size *= 2
+					return true, nil
+				},
+			}, 100*time.Millisecond)
+			if err != nil || size != want || size > 1e9 && rate < 0.98*speed {
+				t.Errorf("%d spare bytes give the size %d and the rate %d, %v; want the size %d", spare, size, rate, err, want)
+			}
+		}
+	})
+}
+
+// A steadyGPU has much memory, computes nothing, and takes a millisecond for each list. It records the most rows of
+// each kernel's square or plain commands.
+type steadyGPU struct {
+	noopBackend
+	rows map[kernel.Op]uint32
+}
+
+func (*steadyGPU) Info() kernel.Info { return kernel.Info{Backend: "cuda", VRAM: 128 << 30} }
+
+func (b *steadyGPU) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
+	if c := cmds[0]; c.K == 0 || c.K == c.N {
+		b.rows[c.Op] = max(b.rows[c.Op], c.M)
+	}
+	time.Sleep(time.Millisecond)
+	return nil
+}
+
+func TestLargestBenchmarksAreValidLists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 200 * time.Millisecond
+		b := &steadyGPU{rows: map[kernel.Op]uint32{}}
+		d := New(b, 0)
+		_, err := d.Measure(t.Context(), limit, nil)
+		if err := errors.Join(err, d.Compare(t.Context(), new(kernel.Report), limit, nil)); err != nil {
+			t.Fatal(err)
+		}
+		if side, copied := b.rows[kernel.GemmHalf], b.rows[kernel.Copy]; side != maxGEMMSide ||
+			4*columns*uint64(copied) != maxStream {
+			t.Errorf("the largest product has %d rows, and the largest copy %d", side, copied)
 		}
 	})
 }

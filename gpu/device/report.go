@@ -66,25 +66,25 @@ func (d *Device) chooseAll(report func(Step)) (all []kernel.Choice) {
 // from SelfTest. Matmuls are compared with cuBLAS, and decode with the memory's bandwidth. A GPU then runs the kernels
 // of training and a whole step, which take their own time and are compared with their estimates.
 func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Duration, report func(Step)) error {
-	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota}
+	x := d.newBench()
 	defer x.s.Close()
 	var copied, exact, half, prefill, q4, q8 uint64
 	all := []benchmark{
-		{"copy", x.setupStream, x.copy, &copied},
-		{"decode Q4_K", nil, x.linear(kernel.Q4K, 1), &q4},
-		{"decode Q8_0", nil, x.linear(kernel.Q80, 1), &q8},
-		{"prefill Q4_K", nil, x.linear(kernel.Q4K, prefillRows), &prefill},
-		{"gemm", x.setupGEMM, x.gemm(kernel.Gemm), &exact},
-		{"gemm_half", nil, x.gemm(kernel.GemmHalf), &half},
+		{"copy", x.setupStream, x.copy, &copied, x.growRows(3, x.setupStream)},
+		{"decode Q4_K", nil, x.linear(kernel.Q4K, 1), &q4, nil},
+		{"decode Q8_0", nil, x.linear(kernel.Q80, 1), &q8, nil},
+		{"prefill Q4_K", nil, x.linear(kernel.Q4K, prefillRows), &prefill, nil},
+		{"gemm", x.setupGEMM, x.gemm(kernel.Gemm), &exact, x.growSide},
+		{"gemm_half", nil, x.gemm(kernel.GemmHalf), &half, nil},
 	}
 	if err := x.runAll(ctx, all, limit, report); err != nil {
 		return err
 	}
-	sgemm, errSingle := d.cuBLASRatio("cuBLAS SGEMM", kernel.F32)
-	bfloat16, errHalf := d.cuBLASRatio("cuBLAS in bfloat16", kernel.BF16)
-	if err := errors.Join(errSingle, errHalf); err != nil {
+	if err := x.realloc(); err != nil {
 		return err
 	}
+	sgemm := d.cuBLASRatio(r, "cuBLAS SGEMM", kernel.F32, x.side)
+	bfloat16 := d.cuBLASRatio(r, "cuBLAS in bfloat16", kernel.BF16, x.side)
 	var peak uint64
 	memory := "copy kernel"
 	if b, ok := d.b.(interface{ PeakBandwidth() uint64 }); ok && b.PeakBandwidth() > 0 {
@@ -103,62 +103,71 @@ func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Durat
 		stream("decode Q4_K", q4), stream("decode Q8_0", q8), stream("copy", copied),
 	}
 	workloads, skipped := selectWorkloads(d.Info().OnCPU(), exact, d.maxQuota)
-	r.Skipped = skipped
-	if len(workloads) == 0 {
-		return nil
-	}
-	if err := x.realloc(); err != nil {
-		return err
-	}
+	r.Skipped = append(r.Skipped, skipped...)
 	estimated, err := d.compareWithEstimates(ctx, workloads, report)
 	r.Ratios = append(r.Ratios, estimated...)
 	return err
 }
 
-// cuBLASRatio returns a ratio that has only its baseline, which is zero on a device without cuBLAS.
-func (d *Device) cuBLASRatio(name string, inputs kernel.DType) (r kernel.Ratio, err error) {
-	r = kernel.Ratio{Unit: "FLOP", BaselineName: name}
-	if b, ok := d.b.(interface {
+// cuBLASRatio returns a ratio that has only its baseline, which is zero on a device without cuBLAS. A failure of that
+// library is no fault of the device, so the report lists it as a skipped workload.
+func (d *Device) cuBLASRatio(r *kernel.Report, name string, inputs kernel.DType, side uint32) kernel.Ratio {
+	ratio := kernel.Ratio{Unit: "FLOP", BaselineName: name}
+	b, ok := d.b.(interface {
 		CuBLASRate(kernel.DType, uint32) (uint64, error)
-	}); ok {
-		r.Baseline, err = b.CuBLASRate(inputs, gemmSize)
+	})
+	if !ok {
+		return ratio
 	}
-	return r, err
+	var err error
+	if ratio.Baseline, err = b.CuBLASRate(inputs, side); err != nil {
+		r.Skipped = append(r.Skipped, kernel.SkippedWorkload{Name: name, Reason: err.Error()})
+	}
+	return ratio
 }
 
 // prefillRows is the number of tokens in the prefill benchmark.
 const prefillRows = 512
 
+// prefillColumns returns the outputs of the prefill benchmark. A GPU gets the feed-forward width of Llama 3 8B.
+func (x *bench) prefillColumns() uint32 {
+	const feedForward = 14336
+	if x.spare > 0 {
+		return min(feedForward, x.rows)
+	}
+	return min(columns, x.rows)
+}
+
 // setupStream allocates a matrix like that of setupGEMV, and two buffers of the same size.
 func (x *bench) setupStream() error {
-	size := 4 * columns * uint64(x.rows())
-	if x.rows() < prefillRows {
+	size := 4 * columns * uint64(x.rows)
+	if x.rows < prefillRows {
 		return fmt.Errorf("%w: %d bytes is too little memory to run the benchmark", ErrQuota, x.vram)
 	}
 	if err := x.realloc(size, size, size); err != nil {
 		return err
 	}
 	// As weights, these words have finite scales that are not subnormal.
-	weights := kernel.Command{Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0),
+	weights := kernel.Command{Op: kernel.Fill, M: x.rows, N: columns, Dst: operand(x.a, 0),
 		Params: [10]uint32{kernel.FillBits: 0x2a532b71}}
 	return x.submit(weights, randomFill(x.b, prefillRows*columns))
 }
 
 func (x *bench) copy(part uint32) (uint64, error) {
-	n := max(1, x.rows()/part)
+	n := max(1, x.rows/part)
 	return 2 * 4 * columns * uint64(n),
 		x.submit(kernel.Command{Op: kernel.Copy, M: n, N: columns, Dst: operand(x.c, 0), A: operand(x.a, 0)})
 }
 
 // linear returns a benchmark of a quantized matmul. For one row it reads the whole matrix and counts bytes. Otherwise
-// the matrix is square, and it counts FLOP.
+// it reads prefillColumns rows of it, and counts FLOP.
 func (x *bench) linear(t kernel.DType, m uint32) func(part uint32) (uint64, error) {
 	return func(part uint32) (uint64, error) {
 		row := uint64(t.Format().Size(columns))
-		n := 4 * columns * uint64(x.rows()) / row / uint64(part)
+		n := 4 * columns * uint64(x.rows) / row / uint64(part)
 		done := n * row
 		if m > 1 {
-			n = uint64(min(columns, x.rows()) / part)
+			n = uint64(x.prefillColumns() / part)
 			done = 2 * uint64(m) * n * columns
 		}
 		return done, x.submit(kernel.Command{Op: kernel.GemmGGUF, Flags: kernel.Chain, M: m, N: uint32(n), K: columns,

@@ -1,6 +1,7 @@
 package device
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -76,14 +77,30 @@ func (d *Device) timeWorkload(ctx context.Context, w *workload.Workload, progres
 	var times []time.Duration
 	for range warmUps + runs {
 		progress()
-		began := time.Now()
-		if err := d.b.Launch(ctx.Done(), cmds); err != nil {
+		took, err := d.timeLaunch(ctx, cmds)
+		if err != nil {
 			return 0, err
 		}
-		times = append(times, max(time.Since(began), time.Microsecond))
+		times = append(times, max(took, time.Microsecond))
 	}
 	slices.Sort(times[warmUps:])
 	return times[warmUps+runs/2], nil
+}
+
+// timeLaunch runs cmds, and returns their time by the device's events, or else by the host's clock.
+func (d *Device) timeLaunch(ctx context.Context, cmds []kernel.Command) (time.Duration, error) {
+	began := time.Now()
+	b, isAsync := d.b.(asyncBackend)
+	if !isAsync || ctx.Err() != nil {
+		err := d.b.Launch(ctx.Done(), cmds)
+		return time.Since(began), err
+	}
+	wait, err := b.Enqueue(cmds)
+	if err != nil {
+		return 0, err
+	}
+	took, err := wait()
+	return cmp.Or(took, time.Since(began)), err
 }
 
 // withHandles returns a copy of cmds in which each buffer's number is replaced by its handle.
