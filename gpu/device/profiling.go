@@ -54,6 +54,7 @@ func (s *Session) StartProfile() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.totals = map[profileRow]*kernelTotals{}
+	s.hostCalls = hostCalls(s.d.b)
 }
 
 // Profile waits for the submitted commands, and returns the sums since StartProfile. It also works after Close.
@@ -68,7 +69,18 @@ func (s *Session) Profile() (kernels []profile.Kernel) {
 			Work: t.picos / 1000, FLOP: t.cost.FLOP, Bytes: t.cost.Bytes,
 		})
 	}
+	if calls := hostCalls(s.d.b) - s.hostCalls; calls > 0 && s.totals != nil {
+		kernels = append(kernels, profile.Kernel{Name: profile.OnCPU, Calls: calls})
+	}
 	return kernels
+}
+
+// hostCalls returns how many calls of own kernels the CPU has run in place of a GPU, for all of its sessions.
+func hostCalls(b Backend) uint64 {
+	if r := runnerOf(b); r != nil {
+		return r.HostCalls()
+	}
+	return 0
 }
 
 // profileChunkLocked shortens the chunk cmds[from:to] to its leading commands of one row, and counts them. It

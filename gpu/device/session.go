@@ -57,6 +57,8 @@ type Session struct {
 	readErr error // first failure to complete one
 
 	totals map[profileRow]*kernelTotals // nil unless the session is profiled
+	// hostCalls is the backend's count of own kernels that had run on the CPU when the profile started.
+	hostCalls uint64
 }
 
 type cacheEntry struct {

@@ -41,6 +41,10 @@ type Kernel struct {
 	ItemFuel uint64 `cbor:"7,keyasint,omitempty"`
 }
 
+// OnCPU names a row that only counts the calls of own kernels which a GPU has left to the CPU. Their time and work are
+// in the kernels' own rows.
+const OnCPU = "(own kernels that fell back to the CPU)"
+
 // maxName limits the length of Kernel.Name in bytes.
 const maxName = 64
 

@@ -150,5 +150,6 @@ func (r *Runner) runTrial(k *entry, c *operand.Call, cmds []kernel.Command) (too
 		return 0, &Miscompilation{k.blame(), difference}
 	}
 	r.demote(k)
+	r.hostCalls.Add(1)
 	return took, m.copyBack()
 }

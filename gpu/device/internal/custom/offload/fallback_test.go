@@ -81,6 +81,9 @@ func TestOneWrongBitInAFirstCallIsRepairedAndBlamesOnlyItsKernel(t *testing.T) {
 					t.Errorf("the launches were optimized: %v, want %v", got, want)
 				}
 			}
+			if calls := g.runner.HostCalls(); calls != 3 {
+				t.Errorf("the runner counts %d results from the CPU, want 3", calls)
+			}
 			g.spoil = func(*operand.Call) {}
 			if got := g.mustBeRight(t, trial.Generate(0)); !slices.Equal(got, []bool{true}) {
 				t.Errorf("the launches of another kernel were optimized: %v", got)

@@ -152,8 +152,12 @@ func (m *mirror) difference() (string, error) {
 	return "", nil
 }
 
+// HostCalls returns the number of calls whose results have come from the CPU instead of the device.
+func (r *Runner) HostCalls() uint64 { return r.hostCalls.Load() }
+
 // runOnHost runs a call on the CPU instead of the device.
 func (r *Runner) runOnHost(c *operand.Call, cmds []kernel.Command) (time.Duration, error) {
+	r.hostCalls.Add(1)
 	start := time.Now()
 	m, err := r.newMirror(c, cmds)
 	defer m.release()

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/gpu/device/internal/custom/ir"
@@ -55,6 +56,8 @@ type Runner struct {
 	Optimizes bool
 	// HasWatchdog says that the system may reset the device if a launch takes seconds.
 	HasWatchdog bool
+
+	hostCalls atomic.Uint64
 
 	mu      sync.Mutex
 	cache   operand.Cache[*entry]
