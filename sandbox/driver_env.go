@@ -8,9 +8,11 @@ import (
 	"strings"
 )
 
-// These environment variables locate the GPU drivers and their kernel caches, and select the GPUs.
+// These environment variables locate the GPU drivers, their kernel caches and their logs, and select the GPUs.
 var (
-	driverPaths     = []string{"LD_LIBRARY_PATH", "CUDA_CACHE_PATH", "CUDA_PATH", "OCL_ICD_VENDORS", "POCL_CACHE_DIR"}
+	driverPaths = []string{
+		"LD_LIBRARY_PATH", "CUDA_CACHE_PATH", "CUDA_LOG_FILE", "CUDA_PATH", "OCL_ICD_VENDORS", "POCL_CACHE_DIR",
+	}
 	driverLibraries = []string{"OCL_ICD_FILENAMES"}
 	driverOptions   = []string{"CUDA_CACHE_MAXSIZE", "CUDA_MODULE_LOADING", "RUSTICL_ENABLE", "HSA_OVERRIDE_GFX_VERSION"}
 	driverDevices   = []string{"CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER"}
@@ -63,5 +65,9 @@ func (c Config) privateDirs() string {
 	if filepath.Clean(home) == "/tmp" || slices.Contains([]string{"", "usr", "bin", "dev"}, top) {
 		home = ""
 	}
-	return c.Private + "\x00" + home + "\x00"
+	dirs := c.Private + "\x00" + home + "\x00"
+	if c.Release != nil { // Its machine code reaches every tenant, and it may lie outside the home.
+		dirs += c.Release.code.Dir + "\x00"
+	}
+	return dirs
 }

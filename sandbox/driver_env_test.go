@@ -13,6 +13,7 @@ func TestWorkerGetsOnlySafeDriverVariables(t *testing.T) {
 		"HSA_OVERRIDE_GFX_VERSION": {"11.0.0", "11.0.0"},
 		"OCL_ICD_FILENAMES":        {"libocl.so:./evil.so::/opt/libamd.so", "libocl.so:/opt/libamd.so"},
 		"LD_LIBRARY_PATH":          {"lib:/opt/rocm/lib:", "/opt/rocm/lib"},
+		"CUDA_LOG_FILE":            {"/var/log/cuda", "/var/log/cuda"},
 		"CUDA_PATH":                {"cuda", ""},
 		"CUDA_VISIBLE_DEVICES":     {"1", "1"},
 		"PATH":                     {".:/home/me/bin", "/usr/bin:/bin"},

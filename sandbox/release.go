@@ -21,7 +21,8 @@ const maxReleaseCode = 512 << 20
 
 // A Release holds the machine code of the modules that came with this program. Each is compiled once, from its local
 // file and with all cores, and every tenant that submits the same bytes gets a copy. Pools may share a Release, and the
-// processes of one user may share its directory.
+// processes of one user may share its directory. It also holds what the CUDA driver has compiled from this program's
+// kernels.
 type Release struct {
 	modules  func() []ReleaseModule
 	compiler string // identifies this program and the CPU's features

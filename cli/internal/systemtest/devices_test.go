@@ -83,7 +83,10 @@ func TestEightGPUs(t *testing.T) {
 	m.useTwo()
 	m.checkBills(interrupted, pair)
 
-	equal(t, "compilations despite the JIT cache", len(m.ReadFile("jit")), gpuCount)
+	// A GPU compiles nothing if another has already filled the user's cache.
+	if compiled, _ := os.ReadFile(m.Path("jit")); len(compiled) > gpuCount {
+		t.Errorf("%d GPUs have compiled %d times despite the JIT cache", gpuCount, len(compiled))
+	}
 	m.Run(provider, "node", "pause")
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", m.Node(provider).Pid))
 	for _, list := range threads {
