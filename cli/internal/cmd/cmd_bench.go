@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -20,7 +19,6 @@ import (
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/provider"
-	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
 )
 
@@ -78,6 +76,7 @@ func (t commands) bench(c *cli.Context) error {
 		return term.Usage("", "bench: --time: %v: must be between 1ms and 15s", limit)
 	}
 	handover.Report(c.Context, "bench", device, limit)
+	t.noteCPU(c.Context, device)
 	if c.Bool("report") {
 		return t.benchReport(c, device, limit)
 	}
@@ -128,7 +127,8 @@ func benchDir(ctx context.Context, dir string) (string, record.Params, error) {
 func (t commands) measure(
 	ctx context.Context, key identity.Key, device string, limit time.Duration,
 ) (record.Signed[record.Bench], bool, error) {
-	pool := sandbox.NewPool(sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: device})
+	pool, closePool := openDevicePool(device)
+	defer closePool()
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	b, err := provider.Measure(ctx, pool, key, limit, func(m frame.Measured) {

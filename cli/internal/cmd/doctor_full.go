@@ -40,11 +40,12 @@ func (t commands) doctorFull(c *cli.Context) error {
 	}
 	progress := &fullProgress{screen: term.NewScreen(t.Terminal)}
 	cfg := devicetest.Config{
-		Workers: sandbox.Config{Device: device}, Short: c.Bool("short"),
+		Workers: sandbox.Config{Device: device, Release: userRelease()}, Short: c.Bool("short"),
 		Module:   func(name string) ([]byte, error) { return jobspec.LoadBundled(c.Context, t.Terminal, name) },
 		Progress: progress.step, Finished: progress.finished,
 	}
 	handover.Report(c.Context, "doctor", cfg)
+	t.noteCPU(c.Context, device)
 	machine := machineChecks(c.Context, progress)
 	report, err := devicetest.Run(c.Context, cfg)
 	progress.screen.Close()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"idlemesh/cli/internal/term"
 	"idlemesh/gpu/kernel"
 	"idlemesh/mesh/provider"
-	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
 )
 
@@ -31,7 +29,8 @@ type kernelReport struct {
 func reportKernels(
 	ctx context.Context, device string, limit time.Duration, progress func(frame.Measured),
 ) (kernelReport, error) {
-	pool := sandbox.NewPool(sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: device})
+	pool, closePool := openDevicePool(device)
+	defer closePool()
 	r, hardware, err := provider.SelfTest(ctx, pool.Devices()[0], true, limit, progress)
 	return kernelReport{localnode.Version(), hardware, r.Inexact == "", r}, err
 }

@@ -18,6 +18,9 @@ func (t commands) resolveNames(ctx context.Context, c *cli.Context, cl *client.C
 	s.WarnOfRegion(t.Terminal, cl.Mesh().Value)
 	if localnode.IsSingleNode(c) {
 		t.noteMissingLayers()
+		if c.Bool("profile") && localnode.CountGPUs() > 0 {
+			t.noteCPU(ctx, "auto")
+		}
 	}
 	if err := s.ResolveNode(ctx, cl); err != nil {
 		return err

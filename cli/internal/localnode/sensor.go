@@ -113,6 +113,11 @@ func Paths(ctx context.Context) ([]frame.Path, error) {
 	return probePool().Paths(ctx)
 }
 
+// ListPaths is like Paths, but runs nothing on the devices.
+func ListPaths(ctx context.Context) ([]frame.Path, error) {
+	return probePool().List(ctx)
+}
+
 // Inspect is like Paths, but also fills in Path.Denied. It reports whether NVML lists a worker under another process ID
 // than its own, so that a node would take its tasks for its owner's work.
 func Inspect(ctx context.Context) (paths []frame.Path, foreignPIDs bool, err error) {

@@ -1,0 +1,30 @@
+package cmd
+
+import (
+	"testing"
+
+	"idlemesh/sandbox/frame"
+)
+
+func TestMeasuringTheCPUInPlaceOfAGPUHasAReason(t *testing.T) {
+	cpu := frame.Path{Device: "cpu", Opens: true}
+	working := []frame.Path{{Device: "cuda:0", Why: "too old"}, {Device: "cuda:1", Opens: true}, cpu}
+	broken := []frame.Path{
+		{Device: "cuda", Why: "no driver"}, {Device: "opencl:0", Why: "PoCL: it is not a GPU"},
+		{Device: "opencl:1", Why: "Radeon: sell it with --device opencl:1"}, cpu,
+	}
+	for _, tc := range []struct {
+		device string
+		paths  []frame.Path
+		want   string
+	}{
+		{"auto", working, ""}, {"auto", nil, ""}, {"cpu", broken, ""}, {"opencl:1", broken, ""},
+		{"auto", broken, "no NVIDIA GPU opens (no driver)"},
+		{"opencl:0", broken, "opencl:0 is not a GPU"},
+		{"sim:t4", nil, "sim:t4 is simulated"},
+	} {
+		if got := whyOnCPU(tc.device, tc.paths); got != tc.want {
+			t.Errorf("%s with %v: got %q, want %q", tc.device, tc.paths, got, tc.want)
+		}
+	}
+}
