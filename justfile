@@ -9,6 +9,10 @@ build:
 dist *targets:
     go run -C cli/dist -trimpath . "$@"
 
+# Build dist/kit.tar.xz, which tests and times a GPU on a machine without a network or Go
+kit:
+    python3 cli/dist/kit/build.py
+
 # Change the module path to the published address, so that go install works
 address path:
     cli/dist/address.sh {{quote(path)}}

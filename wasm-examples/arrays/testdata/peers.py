@@ -1,6 +1,7 @@
-"""Runs the programs of programs.go in NumPy or eager PyTorch: peers.py numpy|torch PROGRAM N INPUT OUTPUT
+"""Runs the programs of programs.go in NumPy, CuPy or eager PyTorch: peers.py numpy|cupy|torch PROGRAM N INPUT OUTPUT
 
-It prints the seconds that the program took, without reading and writing the files.
+It prints the seconds that the program took, without reading and writing the files. Those of CuPy include the transfers
+to and from the GPU.
 """
 import importlib
 import math
@@ -23,7 +24,10 @@ def kmeans(x, n):
 
 def pricing(strike, n):
     spot, rate, volatility = 100, 0.05, 0.2
-    shocks = np.random.default_rng(1).standard_normal(n, np.float32) if xp is np else xp.randn(n)
+    if xp.__name__ == "torch":
+        shocks = xp.randn(n)
+    else:
+        shocks = xp.random.default_rng(1).standard_normal(n, np.float32)
     final = xp.exp(shocks * volatility + (rate - volatility**2 / 2)) * spot
     return (final - strike).clip(0).mean() * math.exp(-rate)
 
@@ -58,13 +62,14 @@ def low_pass(x, n):
 
 def main(name, n, source, destination):
     program = {"kmeans": kmeans, "pricing": pricing, "nbody": nbody, "heat": heat, "filter": low_pass}[name]
-    program(xp.asarray(np.load(source)), 1)  # This starts the threads, and plans the transforms.
-    x = xp.asarray(np.load(source))
+    to_host = getattr(xp, "asnumpy", np.asarray)
+    to_host(program(xp.asarray(np.load(source)), 1))  # This starts the threads, and plans the transforms.
+    x = np.load(source)
     start = time.perf_counter()
-    result = program(x, int(n))
+    result = to_host(program(xp.asarray(x), int(n)))
     print(time.perf_counter() - start)
-    assert result.dtype == xp.float32
-    np.save(destination, np.asarray(result))
+    assert result.dtype == np.float32
+    np.save(destination, result)
 
 
 main(*sys.argv[2:])
