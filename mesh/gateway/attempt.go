@@ -52,11 +52,13 @@ type attempt struct {
 	preemptDeadline atomic.Int64 // record.Millis by which the run must stop; zero if it is not being preempted
 }
 
-func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
+func (g *Gateway) newAttemptLocked(j *job, lease record.Signed[record.Lease]) *attempt {
+	now := g.env.Now()
 	a := &attempt{Lease: lease, Terms: j.signed.Value, Body: j.body, job: j, begin: now,
 		lastEvent: time.Now(), limiter: newEventLimiter(), inLedger: make(chan struct{}),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, shown: now}}
 	a.epoch = j.plan.Epoch
+	a.AnySpeed = g.cfg.TrustsOwnSpeed && a.provider() == g.cfg.Key.ID()
 	a.abandoned, a.abandon = context.WithCancel(context.Background())
 	j.attempts[lease.Value.Shard] = a
 	return a
@@ -89,7 +91,7 @@ func (a *attempt) taskLocked() (_ plan.Task, leased bool) {
 // restart or a takeover. If the lease could never be settled, it is ended with a Cut entry instead. That is the case if
 // the job has no standbys and was adopted, or if the job's body, which is needed to verify the receipt, is missing.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
-	a := j.newAttemptLocked(lease, g.env.Now())
+	a := g.newAttemptLocked(j, lease)
 	a.logged, a.begin = leaseRecovered, j.plan.Tasks[lease.Value.Shard].Since-env.MaxClockSkew
 	a.lastEvent = time.Now().Add(env.ReconnectWait - env.ProviderTimeout)
 	if j.signed.Value.IsDurable() {

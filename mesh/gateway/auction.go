@@ -69,7 +69,7 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 			g.fleet.Release(w.Task)
 			continue
 		}
-		a := j.newAttemptLocked(lease, g.env.Now())
+		a := g.newAttemptLocked(j, lease)
 		if j.signed.Value.IsDurable() {
 			a.joinChainLocked()
 		} else {

@@ -84,6 +84,9 @@ type Config struct {
 	Patience time.Duration
 	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
 	SingleNode bool
+	// TrustsOwnSpeed accepts any amount of work from this node's own provider. In single-node mode that has no
+	// benchmark, and a GPU would exceed what is assumed of such a device.
+	TrustsOwnSpeed bool
 	// Suspended lists jobs from an earlier process whose tasks must not start until someone watches the job.
 	Suspended []record.Ref
 	// Quota limits the bytes stored per account, counting its uploads and its jobs' inputs and outputs. Zero means half

@@ -102,6 +102,7 @@ type Config struct {
 	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
 	SingleNode bool
 	// Closed makes the Operator and the keys in the mesh file the only members, as a team admits only its own.
+	// The gateway then also trusts the speed of this node's own devices.
 	Closed bool
 	// Suspended lists jobs from an earlier process whose tasks must not start until someone watches the job.
 	Suspended []record.Ref

@@ -92,7 +92,7 @@ func (n *Node) openGateway() (err error) {
 	n.gateway, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key,
 		Mesh: n.mesh.Value, Open: n.picker, Author: n.author, Blobs: n.blobs, Checker: n.checker,
 		RTT: n.endpoint.RTT, Patience: n.cfg.Patience, SingleNode: n.cfg.SingleNode, Suspended: n.cfg.Suspended,
-		Hub: n.cfg.Hub, HubTransport: n.cfg.HubTransport, CheckMemory: n.cfg.CheckMemory,
+		Hub: n.cfg.Hub, HubTransport: n.cfg.HubTransport, CheckMemory: n.cfg.CheckMemory, TrustsOwnSpeed: n.cfg.Closed,
 		Quota: n.cfg.Quota, MinQuota: n.cfg.MinQuota, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err

@@ -22,6 +22,8 @@ type Run struct {
 	Took    record.Millis    // time from lease to receipt, by the gateway's clock
 	Stopped bool             // the run was stopped on the tenant's behalf
 	Awake   record.Millis    // how much of its time limit a durable service had used before the lease
+	// AnySpeed lifts the limit on the device's speed, for a provider that is trusted and may have no benchmark.
+	AnySpeed bool
 }
 
 // These constants limit the values that a provider may report in a receipt.
@@ -113,6 +115,9 @@ func (c Run) CheckState(m record.Manifest) error {
 // MaxWork returns the most work that the lease's device could have done, given the elapsed time and the job's time
 // limit.
 func (c Run) MaxWork() record.Work {
+	if c.AnySpeed {
+		return math.MaxUint64
+	}
 	ms := uint64(max(c.Took, 0))
 	if wall := c.Terms.Limits.Wall; wall > 0 {
 		ms = min(ms, wall+grace)

@@ -66,6 +66,10 @@ func TestImpossibleReceiptIsRejected(t *testing.T) {
 			setSpeed(t, r, c, 1)
 			r.Usage.Work = 11e9
 		}, false},
+		"a trusted GPU without a benchmark": {func(r *record.Receipt, c *Run) {
+			setSpeed(t, r, c, 1)
+			r.Usage.Work, c.AnySpeed = 100e9, true
+		}, true},
 		"rent that the lease does not set": {func(r *record.Receipt, _ *Run) {
 			r.Usage.Wall, r.Usage.Idle, r.Usage.Rent = 9000, 9000, 1e9
 		}, false},
