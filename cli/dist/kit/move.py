@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 import idlemesh
+
 from cli.python.tests.processes import Mesh, tenant_of
 
 

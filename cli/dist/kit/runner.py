@@ -117,7 +117,7 @@ class Runner:
             self.copied[path] = len(data)
 
     def diagnose(self) -> None:
-        """Adds to driver.log the state of the GPU, and the end of the kernel's log, which has the driver's Xid errors."""
+        """Adds to driver.log the GPU's state, and the end of the kernel's log, which has the driver's Xid errors."""
         self.deadline = time.monotonic() + DIAGNOSIS_TIME
         for command in ["dmesg"], ["nvidia-smi", "-q"]:
             if shutil.which(command[0]):

@@ -184,7 +184,8 @@ class Steps:
         if result["summary"]["training_batches"] != result["steps"]:
             raise Failure(f"only {result['summary']['training_batches']} of {result['steps']} steps ran on the mesh")
         query = [self.meshctl, f"--home={home}", "-o", "json", "ledger", "query", "--type=settle"]
-        entries = [e for job in result["summary"]["jobs"] for e in json.loads(self.runner.run([*query, f"--job={job}"]))]
+        jobs = result["summary"]["jobs"]
+        entries = [entry for job in jobs for entry in json.loads(self.runner.run([*query, f"--job={job}"]))]
         require_backend([entry["receipt"] for entry in entries], self.device if node == "device" else "cpu")
         return result
 
