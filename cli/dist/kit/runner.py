@@ -27,11 +27,15 @@ class Failure(Exception):
     """Says why a step has failed."""
 
 
+class Skip(Exception):
+    """Says why a step does not apply to the device."""
+
+
 @dataclass(frozen=True)
 class Step:
     name: str
     seconds: float
-    run: Callable[[], str]  # It returns what it has found, or raises Failure.
+    run: Callable[[], str]  # It returns what it has found, or raises Failure or Skip.
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:
@@ -64,6 +68,7 @@ class Runner:
         self.work = work
         self.patience = PATIENCE if is_patient else 1
         self.deadline = 0.0
+        self.watch: Callable[[], None] = lambda: None  # It is called while a command runs, and may end the step.
         self.servers: list[subprocess.Popen[bytes]] = []
         self.copied: dict[Path, int] = {}  # The values are the bytes of each log that driver.log already has.
         cuda_log = work / "cuda.log"
@@ -79,7 +84,7 @@ class Runner:
         self.append("results.md", line)
 
     def run_stage(self, title: str, steps: Sequence[Step]) -> bool:
-        """Runs every step for which time is left, whatever the earlier ones did, and reports whether all passed."""
+        """Runs every step for which time is left, whatever the earlier ones did, and reports whether none failed."""
         end = time.monotonic() + STAGE_TIME * self.patience
         self.say(f"\n## {title}\n\n| Step | Verdict | Seconds | Found |\n|---|---|--:|---|")
         failed = []
@@ -87,20 +92,23 @@ class Runner:
             began = time.monotonic()
             self.deadline = min(end, began + step.seconds * self.patience)
             verdict, found = self.attempt(step) if began < end else ("not run", "the stage's time is up")
+            self.watch = lambda: None
             cell = " ".join(found.split()).replace("|", r"\|")
             self.say(f"| {step.name} | {verdict} | {time.monotonic() - began:.0f} | {cell} |")
             self.copy_logs(step.name)
             if verdict == "fail":
                 self.diagnose()
-            if verdict != "ok":
+            if verdict not in ("ok", "skipped"):
                 failed.append(step.name)
-        self.say(f"\nFailed: {', '.join(failed)}." if failed else "\nAll steps have passed.")
+        self.say(f"\nFailed: {', '.join(failed)}." if failed else "\nNo step has failed.")
         return not failed
 
     def attempt(self, step: Step) -> tuple[str, str]:
         self.append("commands.log", f"\n#### {step.name}")
         try:
             return "ok", step.run()
+        except Skip as skip:
+            return "skipped", str(skip)
         except Failure as failure:
             return "fail", str(failure)
         except Exception as error:  # noqa: BLE001 A bug in one step must not cost the others.
@@ -131,8 +139,10 @@ class Runner:
             process = self.spawn(command, out.fileno(), err.fileno(), environment)
             status = None
             try:
-                with suppress(subprocess.TimeoutExpired):
-                    status = process.wait(max(0, self.deadline - time.monotonic()))
+                while status is None and time.monotonic() < self.deadline:
+                    self.watch()
+                    with suppress(subprocess.TimeoutExpired):
+                        status = process.wait(0.2)
             finally:
                 stop(process)
             out.seek(0)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from runner import Failure, Runner, Step, last_line, stop
+from runner import Failure, Runner, Skip, Step, last_line, stop
 
 KIT = Path(__file__).resolve().parent
 # The peers use the GPU between our jobs, which a node would otherwise take for its owner's work.
@@ -129,6 +129,8 @@ class Steps:
     def submit(self, home: Path, device: str, module: list[str], *flags: str) -> tuple[dict[str, Any], Path]:
         """Runs a job, and returns its result in JSON and its only output."""
         out = Path(tempfile.mkdtemp(dir=self.runner.work))
+        if "arrays" not in module:
+            self.runner.watch = self.require_own_kernels
         command = [self.meshctl, f"--home={home}", "-o", "json", "submit", f"--output-dir={out}", *flags, *module]
         job = json.loads(self.runner.run(command))
         require_backend([job["receipt"]], device)
@@ -137,6 +139,13 @@ class Steps:
                 raise Failure(f"the device has left {row['calls']} calls of own kernels to the CPU")
         (output,) = [*out.glob("*.png"), *out.glob("*.npy")]
         return job, output
+
+    def require_own_kernels(self) -> None:
+        """Ends a step whose job would wait for ever. PoCL has no own kernels, because it needs to start a linker."""
+        for log in self.runner.work.glob("device-*.log"):
+            if match := re.search(r"does not offer own kernels +why (.*)", log.read_text("utf-8", "replace")):
+                is_absent = not self.is_cuda and "cannot run own kernels" in match[1]
+                raise (Skip if is_absent else Failure)(match[1])
 
     def write_input(self, name: str, shape: tuple[int, ...]) -> Path:
         """Writes uniform numbers, which are the same on every machine. A scalar is the strike price 100."""

@@ -11,7 +11,7 @@ from processes import ROOT
 
 KIT = ROOT / "cli/dist/kit"
 sys.path.append(str(KIT))
-from runner import Failure, Runner, Step
+from runner import Failure, Runner, Skip, Step
 
 sys.path.remove(str(KIT))
 # The kit's module steps has the name of one in this directory.
@@ -38,6 +38,18 @@ def test_a_step_that_fails_hangs_or_raises_does_not_stop_the_others(runner: Runn
     for text in "exit status 3: lost |", "time ran out", "ValueError", r"a\|b", "Failed: crashes, hangs, raises.":
         assert text in results
     assert "#### crashes: cuda.log\nillegal address" in (runner.results / "driver.log").read_text()
+
+
+def test_a_watch_can_skip_one_step(runner: Runner) -> None:
+    def skip() -> None:
+        raise Skip("no own kernels")
+
+    def wait() -> str:
+        runner.watch = skip
+        return runner.run(["sleep", "600"])
+
+    assert runner.run_stage("stage", [Step("waits", 600, wait), Step("next", 600, lambda: runner.run(["true"]))])
+    assert (runner.results / "results.md").read_text().count("| skipped |") == 1
 
 
 def test_steps_after_the_end_of_a_stage_fail_it(runner: Runner) -> None:
