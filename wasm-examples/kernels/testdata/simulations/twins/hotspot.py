@@ -9,14 +9,15 @@ from typing import Any
 
 import numpy as np
 
+if sys.argv[1] == "numba":
+    from numba import cuda
+
 STEPS, TILE = 30, 16
 AMBIENT, RATE, VERTICAL, HORIZONTAL, COOLING = (np.float32(x) for x in (80, 0.5, 0.2, 0.25, 0.01))
 
 
 @functools.cache
 def compile_step() -> Any:
-    from numba import cuda
-
     @cuda.jit
     def step(power: Any, heat: Any, result: Any) -> None:
         x, y = cuda.grid(2)
@@ -31,8 +32,6 @@ def compile_step() -> Any:
 
 
 def in_numba(power: np.ndarray) -> np.ndarray:
-    from numba import cuda
-
     tiles = len(power) // TILE
     launch = compile_step()[(tiles, tiles), (TILE, TILE)]
     source = cuda.to_device(power)
