@@ -9,12 +9,14 @@ import (
 	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/rogpeppe/go-internal/txtar"
+
 	"idlemesh/cli/internal/localnode"
-	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
@@ -23,11 +25,36 @@ import (
 )
 
 // Slow: The resumed jobs sleep between their steps.
-func TestStoredHomeContinuesItsJobsAndItsService(t *testing.T) {
+func TestStoredHomesContinueTheirJobsAndServices(t *testing.T) {
 	t.Parallel()
-	const party, sinceCreation = "home", 10 * time.Minute
-	s := unpackSample(t, "home")
-	home := s.Path(party)
+	for _, name := range []string{"home", "table-9", "calls"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := unpackSample(t, name)
+			s.startHome(10 * time.Minute) // Nothing in a sample had expired by then.
+			s.checkAnswers(storedHome)
+		})
+	}
+}
+
+// Slow: It starts a node.
+func TestStoredFileThatNobodyHasDownloadedOutlastsItsRetention(t *testing.T) {
+	t.Parallel()
+	s := unpackSample(t, "table-9")
+	s.startHome(2 * time.Duration(record.DefaultRetention) * time.Millisecond)
+	download := txtar.Parse([]byte(s.ReadFile("answers.txtar"))).Files[0].Name
+	s.Run(storedHome, strings.Fields(download)...)
+	if got, want := s.ReadFile("out/digest"), s.ReadFile("digest"); got != want {
+		t.Errorf("the file holds %q, want %q", got, want)
+	}
+}
+
+// storedHome is the party of a sample's single-node home.
+const storedHome = "home"
+
+// startHome runs the node of a sample's home until the test ends. Its clock starts at a given age of the home.
+func (s storedSample) startHome(age time.Duration) {
+	home := s.Path(storedHome)
 	m, err := localnode.ReadMesh(localnode.EmbeddedFile(home))
 	s.Check(err)
 	key, err := identity.Open(localnode.KeyFile(home))
@@ -35,30 +62,14 @@ func TestStoredHomeContinuesItsJobsAndItsService(t *testing.T) {
 	lock, err := localnode.TakeNodeLock(localnode.EmbeddedBase(home))
 	s.Check(err)
 
-	// The node's clock is set back to a time at which nothing in the home had expired.
-	offset := time.Until(m.Value.Created.Time().Add(sinceCreation))
+	offset := time.Until(m.Value.Created.Time().Add(age))
 	config := localnode.EmbeddedConfig()
 	config.Now = func() time.Time { return time.Now().Add(offset) }
 	config.SingleNode = true
 	config.Workers.Device = "cpu"
-	running, err := localnode.User{Home: home, Key: key}.Start(t.Context(), lock, config, false)
+	running, err := localnode.User{Home: home, Key: key}.Start(s.Context(), lock, config, false)
 	s.Check(err)
-	defer running.Stop()
-	s.checkAnswers(party)
-}
-
-// verifiedRows replays a ledger that no node has open, and returns its entries.
-func (s storedSample) verifiedRows(dir string, m record.Signed[record.Mesh], key identity.Key) (rows []ledger.Row) {
-	l, err := ledger.Open(dir, m, key, ledger.Config{})
-	s.Check(err)
-	defer l.Close()
-	_, err = l.Verify(s.Context(), nil)
-	s.Check(err)
-	for row, err := range l.Query(s.Context(), ledger.Query{}) {
-		s.Check(err)
-		rows = append(rows, row)
-	}
-	return rows
+	s.Cleanup(func() { running.Stop() })
 }
 
 // runUntilJobsEnd runs a keeper and a gateway in a node's directory, until the ledger has closed all its jobs.

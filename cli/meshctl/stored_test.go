@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,6 +17,7 @@ import (
 	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/proctest"
 	"idlemesh/ledger"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/identity"
 )
 
@@ -88,31 +91,95 @@ func differences(path string, got, want any) (found []string) {
 	return found
 }
 
-// checkKeeperOpens opens a backup for writing, as its keeper does after a restore, and replays its history.
-func (s storedSample) checkKeeperOpens(backup string) {
-	m, err := localnode.ReadMesh(s.Path("mesh.cbor"))
-	s.Check(err)
-	key, err := identity.Open(s.Path("node.key"))
-	s.Check(err)
-	l, err := ledger.Open(s.Path(backup), m, key, ledger.Config{})
+// verifiedRows replays a ledger that no node has open, and returns its entries.
+func (s storedSample) verifiedRows(dir string, m record.Signed[record.Mesh], key identity.Key) (rows []ledger.Row) {
+	l, err := ledger.Open(dir, m, key, ledger.Config{})
 	s.Check(err)
 	defer l.Close()
 	_, err = l.Verify(s.Context(), nil)
 	s.Check(err)
+	for row, err := range l.Query(s.Context(), ledger.Query{}) {
+		s.Check(err)
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// checkKeeperOpens opens a backup for writing, as its keeper does after a restore, and returns its verified entries.
+func (s storedSample) checkKeeperOpens(backup string) []ledger.Row {
+	m, err := localnode.ReadMesh(s.Path("mesh.cbor"))
+	s.Check(err)
+	key, err := identity.Open(s.Path("node.key"))
+	s.Check(err)
+	return s.verifiedRows(s.Path(backup), m, key)
 }
 
 func TestStoredLedgersKeepTheirEntriesBalancesAndProofs(t *testing.T) {
-	const releasedLevel = 9
+	const releasedLevel = 10
 	for level := 1; level <= releasedLevel; level++ {
 		name := fmt.Sprint("level-", level)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := unpackSample(t, name)
 			s.checkAnswers("reader")
-			if level < releasedLevel {
+			if record.Level(level).IsRetired() {
 				s.checkKeeperOpens("before")
 			}
 			s.checkKeeperOpens("after")
 		})
+	}
+}
+
+func TestStoredTeamKeepsItsDirectivesItsCopyAndItsRestoration(t *testing.T) {
+	t.Parallel()
+	s := unpackSample(t, "team")
+	s.checkAnswers("reader")
+	rows := s.checkKeeperOpens("after")
+	var actions []record.DirectiveAction
+	for _, row := range rows {
+		e, err := record.OpenEntry(row.Entry)
+		s.Check(err)
+		if e.Value.Directive != nil {
+			actions = append(actions, e.Value.Directive.Action)
+		}
+	}
+	wantActions := []record.DirectiveAction{record.DrainNode, record.ResumeNode, record.LimitSlots, record.RemoveMember}
+	if !slices.Equal(actions, wantActions) {
+		t.Errorf("the directives are %v, want %v", actions, wantActions)
+	}
+
+	// The copy holds the entries before the restoration, and opens for more.
+	replica, err := ledger.OpenCopy(s.Path("copy"))
+	s.Check(err)
+	defer replica.Close()
+	head, err := ledger.CopyHead(s.Path("copy"))
+	s.Check(err)
+	var copied, want [][]byte
+	for row, err := range ledger.ReadCopy(s.Path("copy"), head.Size) {
+		s.Check(err)
+		copied = append(copied, row.Entry)
+	}
+	for _, row := range rows {
+		e, err := record.OpenEntry(row.Entry)
+		s.Check(err)
+		if e.Value.Membership != nil && e.Value.Membership.Restores {
+			break
+		}
+		want = append(want, row.Entry)
+	}
+	if len(want) == len(rows) || !reflect.DeepEqual(copied, want) {
+		t.Errorf("the copy's %d entries are not the first %d of %d", len(copied), len(want), len(rows))
+	}
+
+	// The membership chain makes the restorer's node the only keeper, which notices that its ledger is missing.
+	m, err := localnode.ReadMesh(s.Path("mesh.cbor"))
+	s.Check(err)
+	key, err := identity.Open(s.Path("node.key"))
+	s.Check(err)
+	if _, isKeeper := m.Value.Keeper(key.ID()); !isKeeper || len(m.Value.Keepers) != 1 {
+		t.Errorf("the keepers are %v, want only %v", m.Value.Keepers, key.ID())
+	}
+	if localnode.CheckLedgerNotLost(s.Dir, m, m.Value.Created.Time()) == nil {
+		t.Error("the home does not remember that it has kept the ledger")
 	}
 }

@@ -1,5 +1,6 @@
 """What a run tells before it starts, and what it gives back however it ends."""
 
+import json
 import shutil
 import warnings
 from pathlib import Path
@@ -220,6 +221,31 @@ def test_run_of_an_earlier_release_loads(sample, labels, monkeypatch):
     torch.testing.assert_close(got[0].state_dict(), model.state_dict(), rtol=1e-4, atol=1e-6)
     torch.testing.assert_close(got[1].state_dict()["state"], optimizer.state_dict()["state"], rtol=1e-4, atol=0)
     assert got[2].last_epoch == 2 and got[1].param_groups[0]["lr"] == 0.025
+
+
+def test_stream_of_an_earlier_release_loads_with_its_saved_tensors(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """freeze_stream.py has written the sample. Three of its four batches of validation lie in erased parts."""
+    shutil.unpack_archive(Path(__file__).parent / "testdata/run-8da145ad.zip", tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    serve_outputs(monkeypatch, tmp_path / "outputs", json.loads((tmp_path / "labels.json").read_text("utf-8")))
+    total = torch.zeros(2, dtype=torch.float64)
+    run = idlemesh.Run("j-sample", state={"total": total})
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        run.load()
+
+    batch = torch.tensor([1 + 2**-40, 2], dtype=torch.float64)
+    assert total.equal(2 * batch)
+    assert run.validation_losses == [2, 2]  # Three samples have the loss 1, and one has 5.
+    totals = {epoch: epoch * batch for epoch in (1, 2)}
+    want = {
+        "val_single": {epoch: [x.float()] * 2 for epoch, x in totals.items()},
+        "val_double": {epoch: [x * 2] * 2 for epoch, x in totals.items()},
+        "val_long": {epoch: [x.long() + 2**60] * 2 for epoch, x in totals.items()},
+    }
+    torch.testing.assert_close(run.tensors, want, rtol=0, atol=0)
 
 
 def test_journal_of_an_earlier_release_leads_back_to_an_optimizer_without_state(monkeypatch):

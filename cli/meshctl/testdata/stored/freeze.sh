@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Freezes the data that a release stores, together with that release's answers about it. See README.md.
 #
-#   freeze.sh MESHCTL CHECKOUT OUT [home | LEVEL]…
+#   freeze.sh MESHCTL CHECKOUT OUT [level-10 | team | table-9 | calls]…
 set -euo pipefail
 release=$(realpath "$1") sdk=$(realpath "$2/sandbox/guest/c") out=$(realpath "$3")
 shift 3
 source=$(realpath "$(dirname "$0")/guest.c")
 work=$(mktemp -d)
-node=
-trap '[ -z "$node" ] || kill "$node"; wait; rm -rf "$work"' EXIT
+port=${PORT:-7117}
+trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
 export IDLEMESH_HUB=off
 
 # as HOME ARG…: runs the release in a home.
@@ -28,10 +28,10 @@ start() {
   node=$!
 }
 
+# stop [SIGNAL]: ends the node that has started last.
 stop() {
-  kill "$node"
+  kill -s "${1:-TERM}" "$node"
   wait "$node" || true
-  node=
 }
 
 # answer HOME ARG…: adds a command and what it prints to the sample. KEEP is a filter of jq that leaves out the fields
@@ -41,9 +41,18 @@ answer() {
   as "$@" | if [ -n "${KEEP:-}" ]; then jq "$KEEP"; else cat; fi >> sample/answers.txtar
 }
 
+# start_home FLAG…: starts the node of a single-node home.
 start_home() {
-  start home --device cpu --slots 8 --snapshot-every 1s --idle 10m
+  rm -f home/embedded.addr
+  start home --device cpu --slots 8 --idle 10m "$@"
   until [ -e home/embedded.addr ]; do sleep 0.1; done
+}
+
+# copy_home: adds the stopped home to the sample.
+copy_home() {
+  cp -r home sample
+  # These are made again. They are large, or hold this machine's code or address.
+  rm -rf sample/home/embedded/{ledger/ballast,workers} sample/home/{embedded.addr,cache}
 }
 
 build() {
@@ -51,18 +60,13 @@ build() {
     -I"$sdk" -o "$work/$1" "${@:2}" "$source"
 }
 
-# back_up NAME: adds a backup of the running keeper to the sample.
-back_up() {
-  as keeper ledger backup "$PWD/sample/$1"
-}
-
-# describe NAME: records the release's answers about a backup.
+# describe NAME ACCOUNT…: records the release's answers about a backup.
 describe() {
   local from=(--dir "$1" --mesh mesh.cbor) account index
-  cp -r "sample/$1" sample/mesh.cbor .
+  cp -r "sample/$1" sample/mesh.* .
   answer reader ledger verify "${from[@]}" -o json
   answer reader ledger query "${from[@]}" -o json
-  for account in "$tenant" "$provider"; do
+  for account in "${@:2}"; do
     answer reader ledger balance "$account" "${from[@]}" -o json
   done
   for index in $(as reader ledger query "${from[@]}" --type settle -o name); do
@@ -70,10 +74,10 @@ describe() {
   done
 }
 
-# freeze_ledger LEVEL: begins a mesh at a level, and upgrades it while jobs run and wait.
-freeze_ledger() {
+# freeze_market: backs up a market while a job runs.
+freeze_market() {
   local tenant provider join running waiting
-  as keeper mesh init --name "level-$1" --level "$1" --addr "127.0.0.1:${PORT:-7117}" --simulated | tee init
+  as keeper mesh init --name level-10 --addr "127.0.0.1:$port" --simulated | tee init
   join=$(grep -om1 '127\.0\.0\.1:[0-9]*#[a-z0-9]*' init)
   echo '{floor: "0.04", reservations: {price: "0.60"}}' > policy.yaml
   start keeper --gateway --keeper --provider --device sim:t4 --slots 1 --policy policy.yaml --listen "${join%#*}"
@@ -91,72 +95,107 @@ freeze_ledger() {
   await '"done": [1-9]' tenant job get "$running" -o json
   waiting=$(as tenant submit ../long.wasm --detach -o name)
   as tenant market reserve --from 2h --max-total 1
-  if (($1 < 9)); then
-    back_up before
-    as keeper mesh upgrade
-  fi
   as tenant job stop "$running"
   await '"done": [1-9]' tenant job get "$waiting" -o json
-  back_up after
+  as keeper ledger backup "$PWD/sample/after"
   stop
   cp keeper/node.key sample
-  (($1 == 9)) || describe before
+  describe after "$tenant" "$provider"
+}
+
+# freeze_team: has a team's operators use each of their commands. The team then loses its first machine, and the second
+# operator restores it from its node's copy of the ledger.
+freeze_team() {
+  local invitation first job name
+  as first mesh init --team --name lab --addr "127.0.0.1:$port" --simulated
+  start first --gateway --keeper --listen "127.0.0.1:$port"
+  first=$node
+  await leader first mesh status
+  cp first/mesh.cbor sample
+  invitation=$(as first mesh invite --uses 10)
+  start bob --join "$invitation" --name bob --device sim:t4 --listen "127.0.0.1:$((port + 1))"
+  await t4 first market offers
+  for name in ann carl dora; do as "$name" mesh join "$invitation" --name "$name"; done
+  as first mesh operator add bob
+  as first mesh operator add dora
+  as first mesh operator remove dora
+  as ann submit ../short.wasm
+  job=$(as ann submit ../long.wasm --detach -o name)
+  await '"done": [1-9]' ann job get "$job" -o json
+  as bob job cancel "$job" --reason 'runs too long'
+  await '"ended": "' ann job get "$job" -o json
+  as first node drain bob --reason 'new driver'
+  as first node resume bob
+  as bob mesh member limit ann 2
+  as bob mesh member remove carl --reason 'has left the lab'
+  sleep 5 # The copy is about a second behind.
+  kill "$first"
+  wait "$first" || true
+  stop
+  cp -r bob/node/copy sample
+  as bob mesh restore --addr "127.0.0.1:$((port + 1))"
+  start bob --gateway --keeper --listen "127.0.0.1:$((port + 1))"
+  await leader bob mesh status
+  as bob ledger backup "$PWD/sample/after"
+  stop
+  cp bob/{node.key,mesh.members,mesh.kept} sample
   describe after
 }
 
-# freeze_home: stops a single-node home that has a finished job with a transcript, a sleeping service, and a snapshot of
-# an unfinished job for each kernel table. The release then continues in that home.
-freeze_home() {
-  local recorded service table job jobs=()
+# freeze_table: stops a home that has a snapshot of an unfinished job, and a finished job whose file nobody has
+# downloaded. The release then continues in that home.
+freeze_table() {
+  local finished job
+  start_home --snapshot-every 1s
+  finished=$(as home submit ../output.wasm --detach -o name)
+  await '"state": "done"' home job get "$finished" -o json
+  job=$(as home submit ../table-9.wasm --detach -o name)
+  await ' ([5-9]|1[01])/12 steps' home job get "$job"
+  as home node pause
+  await waiting home job get "$job"
+  stop
+  copy_home
+
   start_home
-  as home key api new ada
-  recorded=$(as home submit ../table-7.wasm --transcript --label kept=yes --detach -o name)
-  as home job wait "$recorded"
+  KEEP='{outputs: [.outputs[] | {name, size}]}' answer home job result "$finished" --output-dir out -o json
+  cp out/digest sample
+  KEEP='{}' answer home job wait "$job" -o json
+  # A task that had started afresh would print the same, but use more.
+  KEEP='{state, tasks: [.tasks[] | {attempt, receipt: {usage: .receipt.usage | {fuel, flop, bytes}}}]}' \
+    answer home job get "$job" -o json
+  answer home job logs "$job"
+  stop
+}
+
+# freeze_calls: kills the node of a durable service whose calls only the gateway has stored.
+freeze_calls() {
+  local service
+  start_home
   service=$(as home submit ../service.wasm --service --timeout 30m -o name)
   as home call "$service" --data first
   as home call "$service" --data second
-  await asleep home job get "$service"
-  for table in 5 6 7 8; do
-    jobs+=("$(as home submit "../table-$table.wasm" --label "table=$table" --detach -o name)")
-  done
-  for job in "${jobs[@]}"; do await ' ([5-9]|1[01])/12 steps' home job get "$job"; done
-  as home node pause
-  for job in "${jobs[@]}"; do await waiting home job get "$job"; done
-  stop
-  cp -r home sample
-  # A node makes these again. They are large, or hold this machine's code.
-  rm -r sample/home/embedded/{ledger/ballast,workers}
+  stop KILL
+  copy_home
 
   start_home
-  answer home key api ls -o json
-  answer home job logs "$recorded"
-  answer home ledger query --job "$recorded" -o json
-  KEEP='del(.path)' answer home job get "$recorded" -o json
-  KEEP='del(.[].checks[].detail)' answer home job replay "$recorded" --compute -o json
-  for job in "${jobs[@]}"; do
-    KEEP='{}' answer home job wait "$job" -o json
-    # A task that had started afresh would print the same, but use more.
-    KEEP='{state, labels, tasks: [.tasks[] | {attempt, receipt: {usage: .receipt.usage | {fuel, flop, bytes}}}]}' \
-      answer home job get "$job" -o json
-    answer home job logs "$job"
-  done
   answer home call "$service" --data third
   stop
 }
 
-for table in 5 6 7 8; do build "table-$table.wasm" -DTABLE="$table"; done
+build table-9.wasm -DTABLE=9
+build output.wasm -DTABLE=5 -DSTEPS=2 -DOUTPUT
 build short.wasm -DTABLE=5 -DSTEPS=2
 build long.wasm -DTABLE=5 -DSTEPS=10000
 build service.wasm -DTABLE=7 -DSERVICE
 for what; do
   mkdir -p "$work/$what/sample"
   cd "$work/$what"
-  if [ "$what" = home ]; then
-    freeze_home
-  else
-    freeze_ledger "$what"
-    what=level-$what
-  fi
+  case $what in
+    level-10) freeze_market ;;
+    team) freeze_team ;;
+    table-9) freeze_table ;;
+    calls) freeze_calls ;;
+  esac
   rm -f "$out/$what.zip"
   (cd sample && zip -qr9XD "$out/$what.zip" .)
 done
