@@ -23,23 +23,12 @@ type cluster struct {
 
 // newCluster starts the keepers a, b and c. The first of them are also gateways, and a's home holds the mint's key.
 func newCluster(m *proctest.Mesh, gateways int, changes ...func(*record.Params)) *cluster {
-	c := initCluster(m, gateways)
+	c := &cluster{Mesh: m, addrs: [3]string{proctest.Addr(m), proctest.Addr(m), proctest.Addr(m)}}
+	c.Init("a", "--addr", c.addrs[0], "--gateways", fmt.Sprint(gateways), "--simulated",
+		"--keeper", c.NewMember("b", c.addrs[1]), "--keeper", c.NewMember("c", c.addrs[2]))
 	for _, change := range changes {
 		c.changeParams(change)
 	}
-	c.start(gateways)
-	return c
-}
-
-// initCluster creates the mesh with further flags of `mesh init`, and starts no node.
-func initCluster(m *proctest.Mesh, gateways int, flags ...string) *cluster {
-	c := &cluster{Mesh: m, addrs: [3]string{proctest.Addr(m), proctest.Addr(m), proctest.Addr(m)}}
-	c.Init("a", append(flags, "--addr", c.addrs[0], "--gateways", fmt.Sprint(gateways), "--simulated",
-		"--keeper", c.NewMember("b", c.addrs[1]), "--keeper", c.NewMember("c", c.addrs[2]))...)
-	return c
-}
-
-func (c *cluster) start(gateways int) {
 	for i, name := range []string{"a", "b", "c"} {
 		args := []string{"--keeper", "--join", c.Join}
 		if i < gateways {
@@ -48,6 +37,7 @@ func (c *cluster) start(gateways int) {
 		c.StartNode(name, args...)
 	}
 	c.AwaitOutput("leads", "a", "mesh", "keeper", "list")
+	return c
 }
 
 // changeParams signs the mesh file again before any node has started, with parameters that `mesh init` cannot set.

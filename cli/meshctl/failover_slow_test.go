@@ -84,46 +84,6 @@ func TestRollingUpgrade(t *testing.T) {
 	proctest.Isolate(t, func() { upgradeFrom(t, old) })
 }
 
-// The first upgraded keeper raises the level while jobs run, and while the other nodes still run the release.
-//
-// Slow: It restarts each process of a mesh under load.
-func TestRollingUpgradeFromARetiredLevel(t *testing.T) {
-	t.Parallel()
-	old := proctest.Release(t)
-	proctest.Isolate(t, func() {
-		m := proctest.New(t)
-		m.Program = old
-		c := initCluster(m, 2, "--level", "4") // This level has checks, but neither their deadlines nor interim receipts.
-		c.start(2)
-		c.addProvider("p1")
-		c.addProvider("p2")
-		c.AddTenant("t1", 1000)
-		c.AddTenant("t2", 1000)
-		load := c.startLoad(map[string]int{"t1": 1, "t2": 1}, lightLoadPause)
-		var long sync.WaitGroup
-		for _, name := range []string{"c", "a", "t1", "b", "p1", "p2"} {
-			long.Go(func() { load.submit("t2", load.long) })
-			time.Sleep(2 * time.Second)
-			c.SetProgram(name, proctest.Meshctl(t))
-			if c.Node(name) != nil {
-				c.StopNode(name, syscall.SIGTERM)
-				c.StartNode(name)
-			}
-			c.AwaitOutput(`"level": 9`, "t2", "mesh", "upgrade", "--dry-run", "-o", "json")
-		}
-		long.Wait()
-		done, failed := load.stop()
-		cl := c.observer()
-		if upgrades := c.entries(cl, wire.QueryRequest{Kind: record.TypeUpgrade}); len(upgrades) != 1 {
-			t.Errorf("the ledger has %d upgrades, want 1", len(upgrades))
-		}
-		t.Logf("%d submits, %d failed, %d billed", done, len(failed), c.checkLedger(cl, "t1"))
-		for _, err := range failed[:min(len(failed), 20)] {
-			t.Error(err)
-		}
-	})
-}
-
 func upgradeFrom(t *testing.T, old string) {
 	m := proctest.New(t)
 	m.Program = old

@@ -4,7 +4,7 @@
 //
 // It compiles a generated program that uses every old export, and then runs apidiff. apidiff reports a type that has
 // moved to another package as changed, so such reports are accepted: the program has already proved the types
-// identical. Names that the earlier checkout marks as deprecated may be gone.
+// identical.
 package main
 
 import (
@@ -34,15 +34,15 @@ func main() {
 }
 
 func run(oldDir, newDir string) error {
-	before, retired, err := load(oldDir)
+	before, err := load(oldDir)
 	if err != nil {
 		return err
 	}
-	after, _, err := load(newDir)
+	after, err := load(newDir)
 	if err != nil {
 		return err
 	}
-	source, uses := generateProgram(before, retired, after.Path)
+	source, uses := generateProgram(before, after.Path)
 	if err := compile(newDir, source); err != nil {
 		return fmt.Errorf("a program written against the old API no longer compiles:\n%w", err)
 	}
@@ -50,7 +50,7 @@ func run(oldDir, newDir string) error {
 	moved := 0
 	for _, change := range apidiff.ModuleChanges(before, after).Changes {
 		switch {
-		case change.Compatible, describesRelease.MatchString(change.Message), retired.explains(change.Message):
+		case change.Compatible, describesRelease.MatchString(change.Message):
 		case strings.Contains(change.Message, ": changed from "):
 			moved++
 		default:
@@ -64,7 +64,7 @@ func run(oldDir, newDir string) error {
 
 // describesRelease matches a new value of a constant whose purpose is to say what the current release supports.
 var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|` +
-	`gpu/kernel\.(LatestVersion|MathUsage)|gpu/model/train/finetune\.Signature): value changed `)
+	`gpu/kernel\.LatestVersion|gpu/model/train/finetune\.Signature): value changed `)
 
 // supported lists the packages that docs/sdk.md promises.
 var supported = []string{
@@ -73,25 +73,23 @@ var supported = []string{
 	"./mesh/checkpoint",
 }
 
-// load type-checks the supported packages of the module in dir, and finds their deprecated names.
-func load(dir string) (*apidiff.Module, deprecatedNames, error) {
-	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule | packages.NeedSyntax | packages.NeedTypesInfo
+// load type-checks the supported packages of the module in dir.
+func load(dir string) (*apidiff.Module, error) {
+	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule
 	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, supported...)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if len(pkgs) == 0 || packages.PrintErrors(pkgs) > 0 {
-		return nil, nil, fmt.Errorf("cannot load the packages in %s", dir)
+		return nil, fmt.Errorf("cannot load the packages in %s", dir)
 	}
 	module := &apidiff.Module{Path: pkgs[0].Module.Path}
-	deprecated := deprecatedNames{}
 	for _, p := range pkgs {
 		if p.Name != "main" && !isInternal(p.PkgPath) {
 			module.Packages = append(module.Packages, p.Types)
-			deprecated.collect(p)
 		}
 	}
-	return module, deprecated, nil
+	return module, nil
 }
 
 func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }

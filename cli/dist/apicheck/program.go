@@ -14,18 +14,17 @@ import (
 type generator struct {
 	oldPath, newPath string
 	imports          map[string]string // import path → local name
-	skipped          deprecatedNames
 	body             strings.Builder
 	uses             int
 }
 
 // generateProgram returns the generated Go source and the number of API uses in it. newPath is the module's current
 // import path.
-func generateProgram(old *apidiff.Module, skipped deprecatedNames, newPath string) (source string, uses int) {
-	g := &generator{oldPath: old.Path, newPath: newPath, imports: map[string]string{}, skipped: skipped}
+func generateProgram(old *apidiff.Module, newPath string) (source string, uses int) {
+	g := &generator{oldPath: old.Path, newPath: newPath, imports: map[string]string{}}
 	for _, pkg := range old.Packages {
 		for _, name := range pkg.Scope().Names() {
-			if obj := pkg.Scope().Lookup(name); obj.Exported() && !skipped.has(obj) {
+			if obj := pkg.Scope().Lookup(name); obj.Exported() {
 				g.useObject(obj)
 			}
 		}
@@ -97,7 +96,7 @@ func (g *generator) useType(name string, t types.Type) {
 		t = types.NewPointer(t)
 	}
 	for method := range types.NewMethodSet(t).Methods() {
-		if method.Obj().Exported() && !g.skipped.has(method.Obj()) {
+		if method.Obj().Exported() {
 			g.assign(funcType(method.Type().(*types.Signature)), "x."+method.Obj().Name())
 		}
 	}
@@ -148,26 +147,13 @@ func funcType(s *types.Signature) *types.Signature {
 
 func (g *generator) typeString(t types.Type) string { return types.TypeString(t, g.qualifier) }
 
-// movedPackages maps old paths to new ones. Supported packages use these packages' types, but the release's manual
-// names none of them, so a program that follows it does not import them.
-var movedPackages = map[string]string{
-	"gpu":           "gpu/device",
-	"gpu/challenge": "gpu/device/challenge",
-	"mesh":          "mesh/transport",
-	"mesh/address":  "mesh/transport/address",
-	"mesh/auction":  "mesh/market/auction",
-	"mesh/author":   "mesh/wire/author",
-	"mesh/policy":   "mesh/provider/policy",
-	"mesh/workload": "mesh/market/workload",
-}
-
 func (g *generator) qualifier(pkg *types.Package) string {
 	path := pkg.Path()
 	if isInternal(path) { // An export may have such a type, but the program cannot import it.
 		return "internal"
 	}
 	if rest, ours := strings.CutPrefix(path, g.oldPath+"/"); ours {
-		path = g.newPath + "/" + cmp.Or(movedPackages[rest], rest)
+		path = g.newPath + "/" + rest
 	}
 	if g.imports[path] == "" {
 		g.imports[path] = fmt.Sprintf("p%03d", len(g.imports))

@@ -37,19 +37,14 @@ var comparedCommands = []string{
 
 // CompareJSON checks that the JSON output stays compatible with an earlier release. It runs the same commands as two
 // tenants of one mesh, one with each release. The current release must give the same exit codes, and every field that
-// the earlier one gives in its output and its messages. A command that the earlier release rejects as invalid is left
-// out, because that release may lack one of its flags.
+// the earlier one gives in its output and its messages.
 func (m *Mesh) CompareJSON(released, current string) {
 	m.Helper()
 	m.WriteFile("probe.wasm", Probe(m))
 	before, after := m.newJSONTenant(released), m.newJSONTenant(current)
 	failures := 0
 	for _, line := range comparedCommands {
-		const invalid = 2
 		want, got := before.run(line), after.run(line)
-		if want.Code == invalid {
-			continue
-		}
 		if want.Code != 0 {
 			failures++
 		}

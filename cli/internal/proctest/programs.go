@@ -83,7 +83,7 @@ func WithFaults(t testing.TB) string {
 // Release returns the meshctl of the released commit, which is built once. The test skips if the clone lacks it.
 func Release(t testing.TB) string {
 	t.Helper()
-	const commit = "9f9fb921"
+	const commit = "8da145ad"
 	path := filepath.Join(toolsDir(t), "releases", commit, "meshctl")
 	defer lock(t, filepath.Dir(path))()
 	if _, err := os.Stat(path); err == nil {

@@ -27,6 +27,8 @@ var notForTenants = []string{
 	// the mint
 	"mesh invite", "mesh invitation", "account deposit", "account confirm", "exchange set", "exchange run",
 	"exchange withdrawals", "exchange approve", "exchange chargeback",
+	// a team's operators
+	"mesh member limit", "mesh member remove", "mesh operator add", "mesh operator remove", "mesh restore", "node retire",
 	// developers, who simulate a mesh with these
 	"dev", "market simulate",
 }
@@ -56,6 +58,7 @@ func TestReleasedClient(t *testing.T) {
 	c.replayReleasedProvider()
 	c.useKeys()
 	c.expect("^result +ok", "ledger verify")
+	c.useTeam()
 	c.checkCoverage()
 }
 

@@ -220,3 +220,16 @@ func (c *releasedClient) useKeys() {
 	c.expect("^kind +revoke$", "key revoke")
 	c.expectCode(4, "does not act for account", "account transfer", c.NodeID(provider), "1")
 }
+
+// useTeam starts with a new home, and joins a team that the release has created and today's node runs.
+func (c *releasedClient) useTeam() {
+	const operator = "team-operator"
+	c.Check(os.RemoveAll(c.Path(tenant)))
+	c.SetProgram(operator, c.release)
+	c.Run(operator, "mesh", "init", "--team", "--name", "crew", "--addr", proctest.Addr(c))
+	c.SetProgram(operator, c.Program)
+	c.StartNode(operator, "--gateway", "--keeper")
+	c.expect("crew", "mesh join --name ann", c.Retry(operator, "mesh", "invite"))
+	c.expect(" ann ", "mesh member list")
+	c.expect("first operator", "mesh operator list")
+}
