@@ -53,7 +53,7 @@ func (g *generator) useObject(obj types.Object) {
 		if isConstraint {
 			g.useConstraint(name + args)
 		} else {
-			g.useType(name+args, obj.Type())
+			g.useType(name+args, params, obj.Type())
 		}
 	case *types.Const:
 		g.assign(obj.Type(), name)
@@ -72,8 +72,9 @@ func (g *generator) useConstraint(name string) {
 	g.uses++
 }
 
-// useType emits code that uses a type's underlying type, fields and methods.
-func (g *generator) useType(name string, t types.Type) {
+// useType emits code that uses a type's underlying type, fields and methods. params is the list of the type's own type
+// parameters.
+func (g *generator) useType(name, params string, t types.Type) {
 	fmt.Fprintf(&g.body, "var x %s\n_ = x\n", name)
 	g.uses++
 	switch u := t.Underlying().(type) {
@@ -96,9 +97,16 @@ func (g *generator) useType(name string, t types.Type) {
 		t = types.NewPointer(t)
 	}
 	for method := range types.NewMethodSet(t).Methods() {
-		if method.Obj().Exported() {
-			g.assign(funcType(method.Type().(*types.Signature)), "x."+method.Obj().Name())
+		if !method.Obj().Exported() {
+			continue
 		}
+		// A generic method needs a function that declares its type parameters too, so it ends the current one.
+		methodParams, args := g.typeParams(method.Obj().Type())
+		if methodParams != "" {
+			joined := strings.Replace(params+methodParams, ",][", ",", 1)
+			fmt.Fprintf(&g.body, "}\nfunc _%s() {\nvar x %s\n", joined, name)
+		}
+		g.assign(funcType(method.Type().(*types.Signature)), "x."+method.Obj().Name()+args)
 	}
 }
 
