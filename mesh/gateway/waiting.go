@@ -14,6 +14,8 @@ const (
 	maxWaitEvents = 8
 	// refusalTTL is how long a node's refusal to bid explains a wait, in ms. The node is asked again well within it.
 	refusalTTL = 5_000
+	// whyStarting explains a wait for the provider in single-node mode.
+	whyStarting = "the node is preparing its device, which can take minutes if the driver must compile the kernels"
 )
 
 // waitState holds what a job's tenant has been told about its waiting tasks. The job's lock guards it.
@@ -54,6 +56,9 @@ func (g *Gateway) notifyWaitingLocked(j *job, tasks []market.Task, refusal strin
 	}
 	if w.isNews(attempt, refusal) {
 		a := g.fleet.Census(j.signed.Value, j.body.Nearby)
+		if g.cfg.SingleNode && a.Nodes == 0 {
+			refusal = whyStarting
+		}
 		j.feed.record(g.env.Now(), wire.JobEvent{Kind: wire.Waiting, Attempt: attempt, Auction: &a, Text: refusal})
 	}
 }
@@ -99,6 +104,9 @@ func (g *Gateway) waitReasonLocked(j *job) string {
 		}
 	}
 	if why := g.fleet.Obstacle(tasks[0]); why != nil {
+		if g.cfg.SingleNode && why.Nodes == 0 {
+			return whyStarting
+		}
 		return why.Error()
 	}
 	switch {

@@ -40,7 +40,7 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 		err := n.noMatch()
 		err.text = TooFewForPool(len(tasks), ever, n.nodes)
 		err.adviseForPool(len(tasks), ever)
-		return Step{Tasks: tasks, Err: err}, now >= b.startedAt+b.gracePeriod
+		return Step{Tasks: tasks, Err: err}, now >= b.startedAt+b.gracePeriod && !b.awaitsOwnNode(n)
 	}
 	if b.params.Team {
 		n.fits = b.withinShare(now, tasks, n.fits)

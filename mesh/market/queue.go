@@ -253,6 +253,9 @@ func (b *Book) match(now record.Millis, q *queue, all []Candidate) (*census, err
 		return nil, ErrExpired
 	}
 	n := b.census(now, *q.tasks[0], all, q.declined)
+	if b.awaitsOwnNode(n) {
+		return n, nil
+	}
 	since := b.startedAt
 	if n.nodes == 0 {
 		since = max(since, q.enqueuedAt)
@@ -264,8 +267,12 @@ func (b *Book) match(now record.Millis, q *queue, all []Candidate) (*census, err
 }
 
 // SetSingleNode declares that no second provider will connect, so that a job which needs other hardware fails without a
-// grace period.
+// grace period. Until the only provider has advertised, jobs wait for it without a limit.
 func (b *Book) SetSingleNode() { b.singleNode = true }
+
+// awaitsOwnNode reports whether the only provider is still starting. A GPU's first check compiles all kernels, which
+// can take much longer than the grace period.
+func (b *Book) awaitsOwnNode(n *census) bool { return b.singleNode && n.nodes == 0 }
 
 // knowsHardware reports whether every device that there will be has been described. One that is still being opened has
 // no window.

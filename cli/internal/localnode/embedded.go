@@ -47,7 +47,7 @@ func EmbeddedConfig() node.Config {
 
 func (u User) config() node.Config {
 	c := EmbeddedConfig()
-	c.Provider, c.SingleNode = u.runsJobs, true
+	c.Provider = u.runsJobs
 	return c
 }
 
@@ -113,6 +113,7 @@ func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background 
 		return nil, err
 	}
 	c.Operator = u.Key.ID()
+	c.SingleNode = true
 	c.Closed = true // Any user of this machine can reach the node, and could otherwise bid for the owner's jobs.
 	c.Suspended = foregroundJobs(u.Home)
 	useAllGPUs(ctx, &c)
