@@ -120,7 +120,8 @@ func (j *job) needsProviderLocked(t market.Task) bool {
 }
 
 // giveUp closes a job because no node can run it. A job that has already run on some node is kept waiting instead,
-// because that node or a similar one is likely to come back.
+// because that node or a similar one is likely to come back. That is not so for a single node that has failed the test
+// of own kernels, which it runs in a job's first attempt. A job with a snapshot still waits, for another device.
 func (g *Gateway) giveUp(j *job, s market.Step) {
 	cause := &wire.Error{Code: wire.NoMatch, Text: s.Err.Error()}
 	j.mu.Lock()
@@ -130,7 +131,9 @@ func (g *Gateway) giveUp(j *job, s market.Step) {
 		if len(j.placement.held) > 0 {
 			return // The tenant's own nodes will run the job.
 		}
-		if j.plan.Begun() {
+		if g.cfg.SingleNode && none.Counts[market.NoOwnKernels] > 0 && len(j.snapshotsLocked()) == 0 {
+			cause = j.noOwnKernelsLocked()
+		} else if j.plan.Begun() {
 			j.failure.retryAt = max(j.failure.retryAt, g.env.Now()+retryDelay)
 			g.notifyWaitingLocked(j, s.Tasks, "")
 			return

@@ -51,6 +51,16 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 	return nil
 }
 
+// noOwnKernelsLocked returns the error of a job whose own kernels the device of a single node cannot run.
+func (j *job) noOwnKernelsLocked() *wire.Error {
+	e := &wire.Error{Code: wire.NoMatch, Text: "this machine's device runs no own kernels",
+		Next: "meshctl doctor --full to test it, or meshctl node run --device cpu and submit the job again"}
+	if j.failure.lastLoss != "" {
+		e.Text += "; the last attempt was lost: " + j.failure.lastLoss
+	}
+	return e
+}
+
 // taskFailure returns the error of a finished task, or nil if it succeeded. For a service, reaching the time limit
 // counts as success.
 func taskFailure(task int, r record.Receipt, service bool) *wire.Error {

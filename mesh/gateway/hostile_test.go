@@ -157,16 +157,21 @@ func (v *fakeProvider) open(c *testMesh) {
 
 func (v *fakeProvider) advertise(seq uint64) {
 	v.t.Helper()
+	_, err := wire.Call(v.t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise,
+		wire.AdvertRequest{Advert: v.advert(seq)})
+	if err != nil {
+		v.t.Fatal(err)
+	}
+}
+
+func (v *fakeProvider) advert(seq uint64) record.Signed[record.Advert] {
+	v.t.Helper()
 	now := record.At(time.Now())
 	bench := sign(v.t, v.key, record.Bench{Model: testGPU.Model, FLOPS: 20e12, Bandwidth: 500e9})
 	a := record.Advert{Seq: seq, Expires: now + 30_000, Ask: v.ask, Device: testGPU, Slots: 1, Free: 1,
 		Tiers: []record.Tier{record.Bronze}, Bench: &bench,
 		Windows: []record.Window{{From: now - 1000, Until: now + env.Day}}}
-	_, err := wire.Call(v.t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise,
-		wire.AdvertRequest{Advert: sign(v.t, v.key, a)})
-	if err != nil {
-		v.t.Fatal(err)
-	}
+	return sign(v.t, v.key, a)
 }
 
 // An advert is rejected if it claims a speed that the node's own benchmark does not support. The node's previous

@@ -280,9 +280,11 @@ func (b *Book) knowsHardware(all []Candidate) bool {
 	return b.singleNode && !slices.ContainsFunc(all, func(c Candidate) bool { return len(c.Advert.Windows) == 0 })
 }
 
-// lacksHardware reports whether a node fails for a reason that no benchmark or self-test can change.
+// lacksHardware reports whether a node fails for a reason that no benchmark or self-test can change. A single node
+// offers own kernels until their test has failed.
 func (n *census) lacksHardware() bool {
-	return n.counts[WrongRegion]+n.counts[WrongModel]+n.counts[TooSmall]+n.counts[TooFewGPUs] > 0
+	lacksKernels := n.counts[NoOwnKernels]+n.counts[NoArrayKernels] > 0
+	return lacksKernels || n.counts[WrongRegion]+n.counts[WrongModel]+n.counts[TooSmall]+n.counts[TooFewGPUs] > 0
 }
 
 // Explain returns a *NoMatchError that says why the job's tasks are waiting, or nil if a node could start one now.

@@ -132,7 +132,11 @@ class Steps:
         if "arrays" not in module:
             self.runner.watch = self.require_own_kernels
         command = [self.meshctl, f"--home={home}", "-o", "json", "submit", f"--output-dir={out}", *flags, *module]
-        job = json.loads(self.runner.run(command))
+        try:
+            job = json.loads(self.runner.run(command))
+        except Failure:
+            self.runner.watch()  # The job can fail before the watch has read the node's reason.
+            raise
         require_backend([job["receipt"]], device)
         for row in job["profile"]["kernels"] if "--profile" in flags else []:
             if row["name"] == FALLBACK_ROW:
@@ -141,7 +145,7 @@ class Steps:
         return job, output
 
     def require_own_kernels(self) -> None:
-        """Ends a step whose job would wait for ever. PoCL has no own kernels, because it needs to start a linker."""
+        """Ends a step whose node has no own kernels. PoCL has none, because it needs to start a linker."""
         for log in self.runner.work.glob("device-*.log"):
             if match := re.search(r"does not offer own kernels +why (.*)", log.read_text("utf-8", "replace")):
                 is_absent = not self.is_cuda and "cannot run own kernels" in match[1]
