@@ -237,15 +237,15 @@ func (x *bench) read(part uint32) (uint64, error) {
 // columns is the row length of the matrix used to measure memory bandwidth.
 const columns = 4096
 
-// That matrix starts with minStream bytes, to exceed the hardware caches, but with at most a quarter of the device's
-// memory quota. On a GPU it may grow to maxStream.
-const minStream, maxStream = 256 << 20, 2 << 30
+// That matrix starts with minStream bytes, to exceed the hardware caches. On a GPU it may grow to maxStream. It never
+// exceeds a quarter of the device's memory quota, because an OpenCL driver may limit an operand to that or to 1 GiB.
+const minStream, maxStream = 256 << 20, 1 << 30
 
 // growRows returns a function that doubles the matrix. The given setup allocates that many buffers of its size.
 func (x *bench) growRows(buffers uint64, setup func() error) func() (bool, error) {
 	return func() (bool, error) {
 		size := 4 * columns * 2 * uint64(x.rows)
-		if size > maxStream || buffers*size > x.spare {
+		if size > min(maxStream, x.vram/4) || buffers*size > x.spare {
 			return false, nil
 		}
 		x.rows *= 2

@@ -97,3 +97,16 @@ func TestLargestBenchmarksAreValidLists(t *testing.T) {
 		}
 	})
 }
+
+func TestBenchmarkOperandFitsOneOpenCLObject(t *testing.T) {
+	for vram, limit := range map[uint64]uint64{3 << 30: 768 << 20, 6 << 30: 1 << 30, 48 << 30: 1 << 30} {
+		x := &bench{vram: vram, spare: vram / 2, rows: minStream / (4 * columns)}
+		grow := x.growRows(1, func() error { return nil })
+		for hasGrown := true; hasGrown; {
+			hasGrown, _ = grow()
+		}
+		if size := 4 * columns * uint64(x.rows); size > limit || size <= limit/2 {
+			t.Errorf("with %d MiB the matrix grows to %d MiB, want up to %d", vram>>20, size>>20, limit>>20)
+		}
+	}
+}
