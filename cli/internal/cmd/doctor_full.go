@@ -16,7 +16,6 @@ import (
 	"idlemesh/cli/internal/jobspec"
 	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/term"
-	"idlemesh/sandbox"
 )
 
 // A deviceReport is the output of `meshctl doctor --full`.
@@ -40,7 +39,7 @@ func (t commands) doctorFull(c *cli.Context) error {
 	}
 	progress := &fullProgress{screen: term.NewScreen(t.Terminal)}
 	cfg := devicetest.Config{
-		Workers: sandbox.Config{Device: device, Release: userRelease()}, Short: c.Bool("short"),
+		Workers: sharingWorkers(device), Short: c.Bool("short"),
 		Module:   func(name string) ([]byte, error) { return jobspec.LoadBundled(c.Context, t.Terminal, name) },
 		Progress: progress.step, Finished: progress.finished,
 	}

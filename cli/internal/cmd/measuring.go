@@ -14,20 +14,26 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// userRelease returns the compiled modules and kernels that the user's homes share, or nil if the user has no caches.
-func userRelease() *sandbox.Release {
-	if usercache.Dir(bundled.CodeCache) == "" {
-		return nil
+// sharingWorkers configures workers that use the modules and kernels which the user's homes share, if there are any.
+//
+// The caller must replace Dir with a new directory below it. What these workers compile reaches every home, so it must
+// not pass through the temp directory, which the workers of a running node's tenants can write. The cache removes a
+// directory named *.partial that a killed process has left.
+func sharingWorkers(device string) sandbox.Config {
+	c := sandbox.Config{Device: device, Dir: usercache.Dir(bundled.CodeCache)}
+	if c.Dir != "" {
+		c.Release = bundled.Release("", false)
 	}
-	return bundled.Release("", false)
+	return c
 }
 
 // openDevicePool returns a pool for tests and benchmarks of one device, which starts from the user's compiled kernels.
 // The caller must call closePool once its workers have ended.
 func openDevicePool(device string) (_ *sandbox.Pool, closePool func()) {
-	dir, _ := os.MkdirTemp("", "meshctl-device-") // Without a directory, the driver only compiles again.
-	c := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: device, Dir: dir, Release: userRelease()}
-	return sandbox.NewPool(c), func() { os.RemoveAll(dir) }
+	c := sharingWorkers(device)
+	c.Log = slog.New(slog.DiscardHandler)
+	c.Dir, _ = os.MkdirTemp(c.Dir, "bench-*.partial") // Without a directory, the driver only compiles again.
+	return sandbox.NewPool(c), func() { os.RemoveAll(c.Dir) }
 }
 
 // noteCPU warns before a measurement if the device stands for a GPU, but its kernels will run on the CPU.

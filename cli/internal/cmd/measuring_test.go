@@ -1,8 +1,11 @@
 package cmd
 
 import (
+	"os"
 	"testing"
 
+	"idlemesh/cli/internal/toolchain/bundled"
+	"idlemesh/cli/internal/usercache"
 	"idlemesh/sandbox/frame"
 )
 
@@ -26,5 +29,17 @@ func TestMeasuringTheCPUInPlaceOfAGPUHasAReason(t *testing.T) {
 		if got := whyOnCPU(tc.device, tc.paths); got != tc.want {
 			t.Errorf("%s with %v: got %q, want %q", tc.device, tc.paths, got, tc.want)
 		}
+	}
+}
+
+func TestKernelsForAllHomesAreCompiledWhereNoTenantsWorkerCanWrite(t *testing.T) {
+	t.Setenv(usercache.Variable, t.TempDir())
+	private := usercache.Path(bundled.CodeCache)
+	_, closePool := openDevicePool("cuda:0")
+	during, _ := os.ReadDir(private)
+	closePool()
+	after, err := os.ReadDir(private)
+	if len(during) != 1 || len(after) != 0 || err != nil {
+		t.Errorf("the shared cache holds %v during a benchmark, and then %v, %v", during, after, err)
 	}
 }

@@ -22,7 +22,8 @@ import (
 
 // Config configures a test. Only Module is required.
 type Config struct {
-	// Workers names the device, and says how workers start and when they count as hung. Run sets Dir and Spares.
+	// Workers names the device, and says how workers start and when they count as hung. Run sets Spares, and works
+	// in a new directory below Dir, which defaults to the temp directory.
 	Workers sandbox.Config
 	// Short runs a sample of each check and no benchmarks, which suits an emulated device.
 	Short bool
@@ -86,7 +87,7 @@ var errSkipped = errors.New("not run")
 // Run tests a device. A check that fails is part of the report, and is no error. If ctx is cancelled, the report holds
 // the checks that have ended.
 func Run(ctx context.Context, c Config) (Report, error) {
-	dir, err := os.MkdirTemp("", "meshctl-doctor-")
+	dir, err := os.MkdirTemp(c.Workers.Dir, "doctor-*.partial")
 	if err != nil {
 		return Report{}, fmt.Errorf("create a directory for compiled kernels: %w", err)
 	}

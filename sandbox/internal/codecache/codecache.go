@@ -183,7 +183,7 @@ func (c *Cache) prune() {
 			evict = time.Since(f.ModTime()) > leftoverAge
 		}
 		if evict {
-			_ = os.Remove(filepath.Join(c.Dir, f.Name()))
+			_ = os.RemoveAll(filepath.Join(c.Dir, f.Name()))
 		}
 	}
 }

@@ -76,3 +76,15 @@ func TestLockOutlastsASuspendedHolder(t *testing.T) {
 		c.Lock(t.Context(), Key{})()
 	})
 }
+
+func TestStoreRemovesTheDirectoryOfAKilledProcess(t *testing.T) {
+	c := &Cache{Dir: t.TempDir(), MaxSize: 1 << 20}
+	old, live := filepath.Join(c.Dir, "old.partial"), filepath.Join(c.Dir, "live.partial")
+	must(t, os.Rename(dirWith(t, "code"), old))
+	must(t, os.Rename(dirWith(t, "code"), live))
+	must(t, os.Chtimes(old, time.Time{}, time.Unix(1000, 0)))
+	must(t, c.Store(Key{}, dirWith(t, "code")))
+	if left, _ := filepath.Glob(filepath.Join(c.Dir, "*.partial")); len(left) != 1 || left[0] != live {
+		t.Errorf("the cache still has %q, want only %s", left, live)
+	}
+}
