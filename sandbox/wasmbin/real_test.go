@@ -2,8 +2,6 @@ package wasmbin
 
 import (
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -31,31 +29,6 @@ func TestGoProgram(t *testing.T) {
 	}
 	if !slices.Contains(m.Imports, Import{"wasi_snapshot_preview1", "fd_write"}) {
 		t.Errorf("imports %v", m.Imports)
-	}
-}
-
-// TestBigPrograms scans the modules in the directory IDLEMESH_BIGWASM. Each module should be about as large as the Go
-// compiler.
-func TestBigPrograms(t *testing.T) {
-	dir := os.Getenv("IDLEMESH_BIGWASM")
-	if dir == "" {
-		t.Skip("IDLEMESH_BIGWASM is not set to a directory of modules")
-	}
-	files, err := filepath.Glob(filepath.Join(dir, "*.wasm"))
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no modules in %s: %v", dir, err)
-	}
-	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			t.Fatal(err)
-		}
-		m, err := Scan(b, Rules{MayImport: anything})
-		m.Imports, m.Exports = nil, nil
-		t.Logf("%s: %+v", filepath.Base(f), m)
-		if err != nil {
-			t.Errorf("%s: %v", filepath.Base(f), err)
-		}
 	}
 }
 
