@@ -45,6 +45,7 @@ def classify(labels_by_step, place=lambda model, labels: labels):
     return steps(model, batches, lambda labels: F.cross_entropy(model(torch.randn(2, 4)), labels))
 
 
+@pytest.mark.campaign("scripts")
 def test_batches_of_a_hundred_lengths_need_few_graphs(link):
     def train():
         model = language_model()

@@ -105,6 +105,7 @@ def test_exported_module_takes_any_batch_size(case, client, tmp_path):
         assert_close(infer(client, model, pixel_values=pixels), output, module(pixels)[output])
 
 
+@pytest.mark.campaign("pytorch")
 def test_exported_encoder_takes_any_length_up_to_its_own_limit(client, tmp_path):
     sizes = {"hidden_size": 16, "intermediate_size": 24, "num_hidden_layers": 1, "num_attention_heads": 2}
     module = T.BertModel(T.BertConfig(vocab_size=50, **sizes, max_position_embeddings=70)).eval()

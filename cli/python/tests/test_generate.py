@@ -70,6 +70,7 @@ def test_penalties_treat_the_padding_of_a_prompt_as_transformers_does():
     assert_same_tokens(model, [prompts(model, 3, n) for n in (6, 9, 12)], max_new_tokens=12, **settings)
 
 
+@pytest.mark.campaign("pytorch")
 def test_each_penalty_changes_the_tokens_as_in_transformers():
     model = t5()
     batch = prompts(model) | {"max_new_tokens": 12}

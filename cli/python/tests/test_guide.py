@@ -6,6 +6,7 @@ import re
 import runpy
 import shlex
 import subprocess
+import sys
 from pathlib import Path
 
 import idlemesh
@@ -23,7 +24,7 @@ PAGES = (
     "docs/python-notebooks.md",
     "README.md",
 )
-# Users have this Python. The other tests run on that of .python-version, for which all of their libraries have wheels.
+# Users have this Python, so the campaigns try it. Not all libraries of the other tests have wheels for it.
 LATEST_PYTHON = "python3.15"
 
 
@@ -37,6 +38,7 @@ def examples(tmp_path):
     return script
 
 
+@pytest.mark.campaign("pytorch")
 def test_examples_run(examples, monkeypatch):
     monkeypatch.chdir(examples.parent)
     runpy.run_path(str(examples))
@@ -59,7 +61,7 @@ def assert_has_learned(directory):
 def test_training_script_runs(tmp_path):
     for program, *arguments in trainer_commands(tmp_path, "docs/python.md", "README.md"):
         if program == "python":
-            subprocess.run([LATEST_PYTHON, *arguments], cwd=tmp_path, check=True)
+            subprocess.run([sys.executable, *arguments], cwd=tmp_path, check=True)
     assert_has_learned(tmp_path)
 
 

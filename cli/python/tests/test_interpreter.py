@@ -126,6 +126,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.campaign("scripts")
 def test_workers_see_the_script_s_gpu(tmp_path):
     (tmp_path / "train.py").write_text(WORKERS)
     got = run(tmp_path, "-m", "idlemesh", "train.py")
@@ -177,6 +178,7 @@ def test_child_that_ignores_its_environment_starts_as_in_python(project):
     assert_as_in_python(project, "sweep.py")
 
 
+@pytest.mark.campaign("scripts")
 def test_child_that_ignores_its_environment_sees_the_script_s_gpu(tmp_path):
     (tmp_path / "trial.py").write_text("import torch; print(torch.cuda.is_available())")
     (tmp_path / "sweep.py").write_text(f"COMMANDS = {[['-I', 'trial.py'], '-E -m trial']}\n{CHILDREN}")

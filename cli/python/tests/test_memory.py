@@ -125,6 +125,7 @@ def test_triangular_mask_and_dropout_leave_the_graph():
     assert causal and mask.meta["val"].shape == (2, 1, 1, 6) and noise.meta["val"].dtype is torch.int64
 
 
+@pytest.mark.campaign("pytorch")
 @pytest.mark.usefixtures("unquoted")
 def test_cross_entropy():
     def losing(rows, head=F.linear, **options):

@@ -200,6 +200,7 @@ def test_refusals_name_their_cause():
         next(idlemesh.map(stable_diffusion(safety_checker=torch.nn.Identity()), [ITEM]))
 
 
+@pytest.mark.campaign("pytorch")
 def test_16_bit_weights_give_16_bit_products_and_nearly_the_same_image(monkeypatch):
     pipeline = stable_diffusion()
     pipeline.unet = unet(block_out_channels=[32, 128])

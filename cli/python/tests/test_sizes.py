@@ -133,6 +133,7 @@ def test_sorted_lengths_share_a_graph(graphs):
     assert calls - audits <= 20 and graphs == [1]
 
 
+@pytest.mark.campaign("pytorch")
 @pytest.mark.usefixtures("unquoted")
 def test_two_lengths_share_a_graph(graphs):
     def loss(model, batch):

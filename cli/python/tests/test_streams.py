@@ -213,6 +213,7 @@ def test_parts_are_checked_after_more_than_a_trace_could_hold(provided):
     assert checks()[last] == "passed"
 
 
+@pytest.mark.campaign("pytorch")
 def test_stream_needs_no_budget_in_a_team(tmp_path, monkeypatch):
     monkeypatch.setattr("idlemesh._training.stream._FIRST_BYTES", 2 * STEP_BYTES)
     with tenant_of(Mesh(tmp_path)) as team:

@@ -51,6 +51,7 @@ def test_interrupted_run_continues_unless_its_arguments_differ(checkpoint, tmp_p
     assert files_in(tmp_path / "cut") == files_in(tmp_path / "uncut") and second.id == first.id
 
 
+@pytest.mark.campaign("trainers")
 def test_run_that_has_begun_without_16_bits_is_continued_without_them(tmp_path):
     trainer, first = attached(tmp_path, interrupt=1)
     first._usage.autocasts = False  # An earlier release has had none.

@@ -71,6 +71,7 @@ def publish(hub, repository, tensors):
     add_to_cache(hub.cache, repository, lambda directory: save_file(named, directory / "model.safetensors"))
 
 
+@pytest.mark.campaign("pytorch")
 def test_lora_on_a_sharded_model_uploads_little_and_keeps_its_bits(hub, monkeypatch):
     sizes = {"vocab_size": 4096, "hidden_size": 256, "intermediate_size": 512, "num_hidden_layers": 1}
     base = T.LlamaForCausalLM(T.LlamaConfig(**sizes, num_attention_heads=4, tie_word_embeddings=True)).bfloat16()

@@ -7,6 +7,7 @@ import idlemesh
 import pytest
 import torch
 import torch.nn.functional as F
+from campaigns import long_case
 from test_operators import INF, NAN, T, quote_of, run, with_gradients
 from torch import nn
 
@@ -104,6 +105,7 @@ def generated_program(seed):
     return program, doubles(size, size), doubles(size, size)
 
 
+@pytest.mark.campaign("pytorch")
 def test_generated_programs():
     assert_precise(*run({f"program {seed}": generated_program(seed) for seed in range(30)}))
 
@@ -148,7 +150,7 @@ def training(model):
     return step, validate, [model, optimizer, schedule]
 
 
-@pytest.mark.parametrize("dtype", [torch.float32, torch.float64])
+@pytest.mark.parametrize("dtype", [long_case(torch.float32), torch.float64])
 def test_loop_keeps_state_metrics_and_tensors(dtype):
     model = Counting(dtype)
     local, batches = copy.deepcopy(model), [torch.randn(4, 3, dtype=dtype) for _ in range(10)]
