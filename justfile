@@ -26,7 +26,7 @@ test:
 check *names:
     .ci/run "$@"
 
-# Run the named campaigns, or list them
+# Run a campaign or some of its parts, or list the campaigns
 [positional-arguments]
 campaign *names:
     .ci/campaign "$@"
@@ -87,7 +87,7 @@ python-speed script *args: build
     .ci/install python
     bash -c 'source .ci/env && env -u GOGC -u GOMEMLIMIT IDLEMESH_MESHCTL="$PWD/bin/meshctl" PYTHONPATH="$PWD/cli/python" python cli/python/tests/{{script}}.py {{args}}'
 
-# Run the tests or benchmarks of meshctl serve with these flags of go test, after .ci/install
+# Run the tests or benchmarks of meshctl serve with these flags of go test, after .ci/install system tools python
 [positional-arguments]
 serving *flags:
     bash -c 'source .ci/env && go test -tags slow -count=1 -timeout 0 -v ./cli/internal/cmd/servecmd "$@"' - "$@"
@@ -102,7 +102,7 @@ twins rounds="1" *flags:
 
 # Run and train published PyTorch models beside eager PyTorch, with providers that are killed, leave or cheat
 pytorch:
-    .ci/campaign pytorch-models pytorch-faults
+    .ci/campaign accuracy pytorch-models && .ci/campaign pytorch pytorch-faults
 
 # Measure the serving engine; what is llama.cpp, speculation or split
 engine-speed what model *flags:
@@ -131,7 +131,7 @@ oclgrind:
 
 # Compare a published model's logits and adapters on every backend, and move a generation between two of them
 exact:
-    .ci/campaign exactness
+    .ci/campaign gpu exactness
 
 # Run the NEON kernels and a job under qemu
 arm64:
@@ -179,7 +179,7 @@ lint:
 
 # Run the race detector, including the slow tests
 race:
-    .ci/campaign race
+    .ci/campaign hardening races
 
 # Check that the examples are deterministic, with more runs than in CI
 deterministic:
@@ -187,7 +187,7 @@ deterministic:
 
 # Run every fuzz target for ten seconds
 fuzz:
-    FUZZ_TIME=10s .ci/campaign fuzzing
+    FUZZ_TIME=10s .ci/campaign hardening fuzzing
 
 # Start a local mesh of three nodes with simulated GPUs
 dev:

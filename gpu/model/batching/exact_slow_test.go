@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// The digests hold for every device, which the campaign exactness selects with -device.
+// The digests hold for every device, which the campaign gpu selects with -device.
 //
 // Slow: it runs each request in several ways.
 func TestEveryWayToRunARequestGivesTheSameBits(t *testing.T) {

@@ -86,7 +86,7 @@ func TestExactLogitsOfStories(t *testing.T) {
 // The file has Q4_K, Q5_0, Q6_K and Q8_0 weights.
 func TestExactLogitsOfSmolLM(t *testing.T) {
 	if *smolLM == "" {
-		t.Skip("requires the flag -smollm; run .ci/campaign exactness")
+		t.Skip("requires the flag -smollm; run .ci/campaign gpu exactness")
 	}
 	file, err := os.ReadFile(*smolLM)
 	if err != nil {

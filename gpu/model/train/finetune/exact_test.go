@@ -31,7 +31,7 @@ const shortExamples = `{"prompt": "Sky:", "completion": " blue"}
 // The file has Q4_K, Q5_0, Q6_K and Q8_0 weights.
 func TestExactAdapterOfSmolLM(t *testing.T) {
 	if *smolLM == "" {
-		t.Skip("requires the flag -smollm; run .ci/campaign exactness")
+		t.Skip("requires the flag -smollm; run .ci/campaign gpu exactness")
 	}
 	check := func(err error) {
 		t.Helper()
