@@ -16,7 +16,7 @@ from processes import Mesh, build_cheating_meshctl, build_meshctl, single_node, 
 os.environ["OMP_NUM_THREADS"] = "1"
 os.environ["PYTHONPATH"] = str(Path(__file__).parents[1])  # Some tests start a client of their own.
 
-CAMPAIGNS = ("pytorch", "pytorch-faults", "pytorch-models", "scripts", "trainers", "installs")
+CAMPAIGNS = ("pytorch", "pytorch-faults", "pytorch-models", "scripts", "trainers", "installs", "measurements")
 
 
 def pytest_addoption(parser):

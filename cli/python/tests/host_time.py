@@ -26,7 +26,7 @@ LOSS_BYTES = 8
 # A run commits only if its device has passed the self-test, and if some machine has the memory to check it.
 EDITS = {
     "mesh/provider/selftest.go": ('valid && r.Inexact == ""', "valid"),
-    "cli/internal/cmd/cmd_node.go": ("cfg.CheckMemory = localnode.OwnMemory()", "cfg.CheckMemory = 1 << 40"),
+    "cli/internal/cmd/cmd_node_config.go": ("cfg.CheckMemory = localnode.OwnMemory()", "cfg.CheckMemory = 1 << 40"),
 }
 
 

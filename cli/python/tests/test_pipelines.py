@@ -106,7 +106,7 @@ def test_unseen_change_of_a_network_is_refused_before_the_job():
         for factors[0] in (1, 2):
             yield ITEM | {"num_inference_steps": 1}
 
-    with pytest.raises(idlemesh.Unsupported, match=r"(?s)text_encoder depends on .*trace_every_step.*factor\(0\)"):
+    with pytest.raises(idlemesh.Unsupported, match=r"(?s)cannot see .*text_encoder.*trace_every_step.*factor\(0\)"):
         generate(pipeline, items(), compare=False)
 
 
