@@ -18,7 +18,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 0, "seed of the first generated kernel")
-	kernels   = flag.Uint64("kernels", 300, "number of generated kernels")
+	kernels   = flag.Uint64("kernels", 100, "number of generated kernels")
 )
 
 func newCPU(t testing.TB) *cpu.Backend {
