@@ -107,8 +107,9 @@ func (c *cluster) trainingResult(j trainingJob, id string, flags ...string) trai
 		c.Check(err)
 		r.flop = receipt.Value.Usage.FLOP
 	}
-	delete(r.files, "receipt.cwt")
-	delete(r.files, "proof.tlog")
+	for _, namesTheJob := range []string{"receipt.cwt", "proof.tlog", ".outputs.json"} {
+		delete(r.files, namesTheJob)
+	}
 	for _, m := range r.Metrics {
 		if m.Name == j.counter {
 			r.steps = int(m.Value)
