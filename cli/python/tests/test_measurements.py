@@ -5,7 +5,7 @@ from test_scripts import run_script
 
 COMMANDS = [
     "client_time.py bert",
-    "generate_speed.py --tokens=4 --rounds=1",
+    "generate_speed.py --models=google/flan-t5-small --tokens=4 --rounds=1",
     "host_time.py bert_base",
     "large_models.py bert_base",
     "large_pipelines.py sdxl",
