@@ -9,7 +9,7 @@ COMMANDS = [
     "host_time.py bert_base",
     "large_models.py bert_base",
     "large_pipelines.py sdxl",
-    "large_state.py 0.25",
+    "large_state.py 1",  # With less state, the task can end before its provider is killed.
     "palette_speed.py",
     "pipeline_speed.py 1",
     "preparation.py",
