@@ -248,9 +248,19 @@ func (x *bench) growRows(buffers uint64, setup func() error) func() (bool, error
 		if size > min(maxStream, x.vram/4) || buffers*size > x.spare {
 			return false, nil
 		}
-		x.rows *= 2
-		return true, setup()
+		return doubleSize(&x.rows, setup)
 	}
+}
+
+// doubleSize doubles a benchmark's size and repeats its setup. It returns to the earlier size if that fails, because a
+// driver may refuse memory that it has reported as free. A device that has failed also fails the second setup.
+func doubleSize(size *uint32, setup func() error) (bool, error) {
+	*size *= 2
+	if setup() == nil {
+		return true, nil
+	}
+	*size /= 2
+	return false, setup()
 }
 
 func (x *bench) setupGEMV() error {
@@ -296,8 +306,7 @@ func (x *bench) growSide() (bool, error) {
 	if side > maxGEMMSide || matrices*4*side*side > x.spare {
 		return false, nil
 	}
-	x.side *= 2
-	return true, x.setupGEMM()
+	return doubleSize(&x.side, x.setupGEMM)
 }
 
 func (x *bench) gemm(op kernel.Op) func(part uint32) (uint64, error) {

@@ -110,3 +110,27 @@ func TestBenchmarkOperandFitsOneOpenCLObject(t *testing.T) {
 		}
 	}
 }
+
+// A crowdedGPU refuses buffers above the benchmarks' initial size, although it reports much free memory.
+type crowdedGPU struct{ steadyGPU }
+
+func (b *crowdedGPU) Alloc(size uint64) (kernel.Buffer, error) {
+	if size > minStream {
+		return 0, errors.New("out of device memory")
+	}
+	return b.steadyGPU.Alloc(size)
+}
+
+func TestBenchmarkKeepsItsSizeIfItCannotGrow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 200 * time.Millisecond
+		d := New(&crowdedGPU{steadyGPU{rows: map[kernel.Op]uint32{}}}, 0)
+		m, err := d.Measure(t.Context(), limit, nil)
+		if err := errors.Join(err, d.Compare(t.Context(), new(kernel.Report), limit, nil)); err != nil {
+			t.Fatal(err)
+		}
+		if want := uint64(minStream * time.Second / time.Millisecond); m.Bandwidth != want {
+			t.Errorf("the bandwidth is %d, want %d", m.Bandwidth, want)
+		}
+	})
+}
