@@ -8,8 +8,8 @@ package array
 type Accumulator interface {
 	// Len returns the number of cells.
 	Len() int
-	// Array returns the present values of the cells, or the error of a Map that has changed them. It does not wait for
-	// the device. A kernel cannot call it.
+	// Array returns the present values of the cells, or the error of a Map that should have changed them. It does not
+	// wait for the device. A kernel cannot call it.
 	Array() *Array
 
 	state() *cells

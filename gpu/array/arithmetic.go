@@ -8,11 +8,6 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// binary converts a and x to their common type, and applies f to them.
-func (a *Array) binary(x Operand, f func(a, b *Array) *Array) *Array {
-	return try(func() *Array { return f(a.pair(x)) })
-}
-
 // combine applies a binary function of the kernel to the corresponding parts of two arrays of one type.
 func combine(f kernel.Function, a, b *Array) *Array {
 	out := new(struct { // This is the commonest operation, and an allocation is a quarter of its cost.
@@ -49,6 +44,7 @@ func numeric(a, b *Array) (_, _ *Array) {
 // Add returns a + x. For two booleans, that is Or.
 func (a *Array) Add(x Operand) *Array {
 	return a.binary(x, func(a, b *Array) *Array {
+		a, b = a.pair(b)
 		if a.dtype == Bool {
 			return combine(kernel.BitOr, a, b)
 		}
@@ -59,6 +55,7 @@ func (a *Array) Add(x Operand) *Array {
 // Sub returns a - x.
 func (a *Array) Sub(x Operand) *Array {
 	return a.binary(x, func(a, b *Array) *Array {
+		a, b = a.pair(b)
 		a.refuseBooleans()
 		return combine(kernel.Minus, a, b)
 	})
@@ -66,12 +63,11 @@ func (a *Array) Sub(x Operand) *Array {
 
 // Mul returns a·x, element by element.
 func (a *Array) Mul(x Operand) *Array {
-	return a.then(func() *Array {
-		b := toArray(x)
+	return a.binary(x, func(a, b *Array) *Array {
 		if !a.isReal() || !b.isReal() {
 			return mulComplex(a.partsBeside(b), b.partsBeside(a))
 		}
-		a, b := a.pair(b)
+		a, b = a.pair(b)
 		return combine(kernel.Times, a, b)
 	})
 }
@@ -81,8 +77,8 @@ func (a *Array) Scale(factor float64) *Array { return a.Mul(factor) }
 
 // Div returns a/x. For integers, it gives float64.
 func (a *Array) Div(x Operand) *Array {
-	return a.then(func() *Array {
-		b := toArray(x)
+	divisor, isNumber := realNumber(x)
+	return a.binary(x, func(a, b *Array) *Array {
 		if !a.isReal() || !b.isReal() {
 			return divComplex(a.partsBeside(b), b.partsBeside(a))
 		}
@@ -91,7 +87,7 @@ func (a *Array) Div(x Operand) *Array {
 			t = Float64
 		}
 		// The reciprocal of a power of two is exact, and a product takes a fraction of a quotient's time.
-		if divisor, isNumber := realNumber(x); isNumber && isSmallPowerOfTwo(divisor) {
+		if isNumber && isSmallPowerOfTwo(divisor) {
 			return a.as(t).Mul(1 / divisor)
 		}
 		return combine(kernel.Over, a.as(t), b.as(t))
@@ -106,6 +102,7 @@ func isSmallPowerOfTwo(x float64) bool {
 // FloorDiv returns a/x, rounded down. For integers it is zero where x is.
 func (a *Array) FloorDiv(x Operand) *Array {
 	return a.binary(x, func(a, b *Array) *Array {
+		a, b = a.pair(b)
 		if a, b = numeric(a, b); a.dtype.isInteger() {
 			return combine(kernel.Over, a, b)
 		}
@@ -119,6 +116,7 @@ func (a *Array) FloorDiv(x Operand) *Array {
 // Mod returns the remainder of FloorDiv, which has the sign of x.
 func (a *Array) Mod(x Operand) *Array {
 	return a.binary(x, func(a, b *Array) *Array {
+		a, b = a.pair(b)
 		a, b = numeric(a, b)
 		return combine(kernel.Modulo, a, b)
 	})
@@ -126,7 +124,7 @@ func (a *Array) Mod(x Operand) *Array {
 
 // Neg returns -a.
 func (a *Array) Neg() *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		a.refuseBooleans()
 		if x := a.settled(); !x.dtype.isInteger() {
 			return x.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Apply(kernel.Neg) })
@@ -137,7 +135,7 @@ func (a *Array) Neg() *Array {
 
 // Square returns a·a.
 func (a *Array) Square() *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		x := a.settled()
 		if x.dtype == Bool {
 			x = x.as(Int8)
@@ -184,6 +182,7 @@ func (a *Array) requireBits() {
 
 func (a *Array) bitwise(f kernel.Function, x Operand) *Array {
 	return a.binary(x, func(a, b *Array) *Array {
+		a, b = a.pair(b)
 		a.requireBits()
 		if f == kernel.ShiftLeft || f == kernel.ShiftRight {
 			a, b = numeric(a, b)

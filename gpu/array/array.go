@@ -20,6 +20,9 @@ type Array struct {
 	typing typing
 	bounds interval // of booleans and integers
 	err    error
+
+	formula      *formula // see formula.go
+	isStepNumber bool     // see step_number.go
 }
 
 // graph returns the one computation graph that all arrays share, because a task has one current device.
@@ -46,7 +49,7 @@ func (a *Array) DType() DType { return a.dtype }
 // would only cause an index panic that hides the cause.
 func (a *Array) Shape() []int {
 	if err := a.failure(); err != nil {
-		panic(err)
+		panic(returned(err))
 	}
 	return append([]int{}, a.shape()...)
 }
@@ -56,8 +59,8 @@ func (a *Array) Dim(axis int) (n int) {
 	if a.failure() != nil {
 		return 0
 	}
-	if err := catch(func() { n = a.shape()[a.axis(axis)] }); err != nil {
-		panic(err)
+	if err := abort.Catch(func() { n = a.shape()[a.axis(axis)] }); err != nil {
+		panic(located(err))
 	}
 	return n
 }

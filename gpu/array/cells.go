@@ -24,6 +24,7 @@ const (
 // A cells holds the integers of an accumulator where they were last changed: in the module or on the device. If they
 // are in neither, they are still neutral.
 type cells struct {
+	mutable
 	list   cellList
 	length int
 
@@ -31,15 +32,13 @@ type cells struct {
 	// On the device they are a part of a launch's cells. The next launch with the same accumulators needs no copy.
 	joined *lazy.Tensor
 	offset int
-
-	belongsToStep bool // A Scan carries them from step to step, or a step has created them.
 }
 
 // newCells returns the cells of n accumulators that each take some. Like make, it panics if there are too many.
 func newCells(list cellList, n, each int) *cells {
-	c := &cells{list: list}
-	if err := catch(func() { c.length, c.belongsToStep = count([]int{n, each}), isInStep() }); err != nil {
-		panic(err)
+	c := &cells{since: now(), list: list}
+	if err := abort.Catch(func() { c.length = count([]int{n, each}) }); err != nil {
+		panic(located(err))
 	}
 	return c
 }
@@ -55,6 +54,9 @@ func (c *cells) neutral() int64 { return [...]int64{0, math.MaxInt64, math.MinIn
 
 // tensor returns the cells on the device.
 func (c *cells) tensor() *lazy.Tensor {
+	if c != nil {
+		abort.On(c.err)
+	}
 	switch {
 	case c.len() == 0:
 		return graph().Zeros(kernel.I64, 0)
@@ -74,7 +76,10 @@ func (c *cells) setTensor(joined *lazy.Tensor, offset int) {
 
 // int64s returns a copy of the cells, and panics with the error of a Map that has changed them.
 func (c *cells) int64s() []int64 {
+	noteEffect(always)
 	switch {
+	case c != nil && c.err != nil:
+		panic(returned(c.err))
 	case c.len() == 0:
 		return []int64{}
 	case c.host != nil:
@@ -94,7 +99,12 @@ func (c *cells) inModule() []int64 {
 	if c == nil {
 		return nil
 	}
-	if c.host == nil {
+	if c.since != never {
+		if err := abort.Catch(func() { beforeChange(c.since) }); err != nil {
+			panic(located(err))
+		}
+	}
+	if c.host == nil || c.err != nil {
 		c.host, c.joined = c.int64s(), nil
 	}
 	return c.host
@@ -107,8 +117,8 @@ func (l *cellLayout) add(c *cells) {
 	if c == nil {
 		abort.Errorf("the accumulator has not been created; use a function such as NewSums")
 	}
-	if c.length > 0 && !c.belongsToStep && isInStep() {
-		abort.Errorf("a step changes an accumulator that Scan does not know; pass it to Scan after the step")
+	if c.length > 0 {
+		c.beforeChange()
 	}
 	if !slices.Contains(l[c.list], c) {
 		l[c.list] = append(l[c.list], c)

@@ -12,25 +12,32 @@ import (
 func compare(f kernel.Function, x, y Operand) *Array {
 	return try(func() *Array {
 		a, b := toArray(x), toArray(y)
-		t := resultType(a, b)
-		switch {
-		case t.kind() == complexKind && f == kernel.Equal:
-			return a.as(t).Real().Equal(b.as(t).Real()).And(a.as(t).Imag().Equal(b.as(t).Imag()))
-		case t.kind() == complexKind && f == kernel.NotEqual:
-			return a.Equal(b).Not()
-		case t == Float64 && a.dtype.isWhole() && b.dtype.isWhole():
-			return compareSigns(f, a, b)
-		case t == Float32 && (a.isRoundedByFloat32() || b.isRoundedByFloat32()):
-			t = Float64
+		if needsNoFormula(a, b) {
+			return compareArrays(f, a, b)
 		}
-		a.requireReal()
-		b.requireReal()
-		storage := t.storageFor(a.bounds.union(b.bounds))
-		if t.isWhole() && t != Uint64 && a.bounds.union(b.bounds).fitsInt32() && a.re.DType() != b.re.DType() {
-			storage = kernel.I32
-		}
-		return newArray(Bool, a.re.Cast(storage).Combine(f, b.re.Cast(storage)))
+		return derive(func(x []*Array) *Array { return compareArrays(f, x[0], x[1]) }, 0, a, b)
 	})
+}
+
+func compareArrays(f kernel.Function, a, b *Array) *Array {
+	t := resultType(a, b)
+	switch {
+	case t.kind() == complexKind && f == kernel.Equal:
+		return a.as(t).Real().Equal(b.as(t).Real()).And(a.as(t).Imag().Equal(b.as(t).Imag()))
+	case t.kind() == complexKind && f == kernel.NotEqual:
+		return a.Equal(b).Not()
+	case t == Float64 && a.dtype.isWhole() && b.dtype.isWhole():
+		return compareSigns(f, a, b)
+	case t == Float32 && (a.isRoundedByFloat32() || b.isRoundedByFloat32()):
+		t = Float64
+	}
+	a.requireReal()
+	b.requireReal()
+	storage := t.storageFor(a.bounds.union(b.bounds))
+	if t.isWhole() && t != Uint64 && a.bounds.union(b.bounds).fitsInt32() && a.re.DType() != b.re.DType() {
+		storage = kernel.I32
+	}
+	return newArray(Bool, a.re.Cast(storage).Combine(f, b.re.Cast(storage)))
 }
 
 func (a *Array) isRoundedByFloat32() bool {
@@ -103,15 +110,16 @@ func (a *Array) logical(f kernel.Function, x Operand) *Array {
 
 // Where returns yes where the condition is nonzero, and no elsewhere.
 func Where(condition *Array, yes, no Operand) *Array {
-	return try(func() *Array {
-		holds := condition.as(Bool).tensor()
-		a, b := toArray(yes), toArray(no)
-		chosen := merge(func(t []*lazy.Tensor) *lazy.Tensor { return holds.Select(t[0], t[1]) }, a, b)
-		if a.typing == goNumber && b.typing == goNumber {
-			return chosen.as(chosen.dtype.widest())
-		}
-		return chosen
-	})
+	return try(func() *Array { return derive(choose, 2, toArray(yes), toArray(no), condition) })
+}
+
+func choose(x []*Array) *Array {
+	a, b, holds := x[0], x[1], x[2].as(Bool).tensor()
+	chosen := merge(func(t []*lazy.Tensor) *lazy.Tensor { return holds.Select(t[0], t[1]) }, a, b)
+	if a.typing == goNumber && b.typing == goNumber {
+		return chosen.as(chosen.dtype.widest())
+	}
+	return chosen
 }
 
 // Minimum returns the smaller of a and x, element by element. It is NaN where either is.
@@ -122,6 +130,7 @@ func (a *Array) Maximum(x Operand) *Array { return a.extreme(kernel.Most, x) }
 
 func (a *Array) extreme(f kernel.Function, x Operand) *Array {
 	return a.binary(x, func(a, b *Array) *Array {
+		a, b = a.pair(b)
 		a.requireReal()
 		return combine(f, a, b)
 	})

@@ -11,8 +11,7 @@ func (a *Array) isReal() bool { return a == nil || a.dtype.kind() != complexKind
 
 // Complex returns re + i·im. It is complex128 if their common type needs that, and otherwise complex64.
 func Complex(re, im Operand) *Array {
-	return try(func() *Array {
-		x, y := toArray(re), toArray(im)
+	return try(func() *Array { return toArray(re) }).binary(im, func(x, y *Array) *Array {
 		x.requireReal()
 		y.requireReal()
 		t := resultType(x, y).inexact()
@@ -29,15 +28,17 @@ func (a *Array) Real() *Array {
 	if a.isReal() {
 		return a
 	}
-	return &Array{dtype: a.dtype.part(), typing: a.typing, re: a.re}
+	return a.unary(func(a *Array) *Array { return &Array{dtype: a.dtype.part(), typing: a.typing, re: a.re} })
 }
 
 // Imag returns the imaginary parts.
 func (a *Array) Imag() *Array {
-	if a.isReal() {
-		return a.then(func() *Array { return a.filled(0, a.shape()...) })
-	}
-	return &Array{dtype: a.dtype.part(), typing: a.typing, re: a.im}
+	return a.unary(func(a *Array) *Array {
+		if a.isReal() {
+			return a.filled(0, a.shape()...)
+		}
+		return &Array{dtype: a.dtype.part(), typing: a.typing, re: a.im}
+	})
 }
 
 // Conj returns the complex conjugates.

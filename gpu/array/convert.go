@@ -9,13 +9,20 @@ import (
 // AsType converts the elements. A float becomes an integer by truncation; one beyond the range of 32 or 64 bits counts
 // as the nearest value within it, and NaN becomes zero. An integer that does not fit wraps, as in NumPy.
 //
-// It also gives a type to the result of a constructor, as in Linspace(0, 1, n).AsType(Float64). That loses no digit.
+// It also gives a type to the result of a constructor, as in Linspace(0, 1, n).AsType(Float64). That loses no digit,
+// even after operations on it.
 func (a *Array) AsType(t DType) *Array {
 	return a.then(func() *Array {
 		if !t.isValid() {
 			abort.Errorf("%v is not a type", t)
 		}
-		return a.as(t)
+		if t.isWide() {
+			return a.widened().as(t)
+		}
+		if a.formula == nil || t.isNarrow() {
+			return a.bare().as(t)
+		}
+		return derive(func(x []*Array) *Array { return x[0].as(t) }, 0, a)
 	})
 }
 
@@ -43,19 +50,6 @@ func (a *Array) as(t DType) *Array {
 
 // settled returns a with the type that it has unless it meets another.
 func (a *Array) settled() *Array { return a.as(a.dtype) }
-
-// inexact converts a for a function such as Sqrt.
-func (a *Array) inexact() *Array {
-	return a.then(func() *Array { return a.as(a.dtype.inexact()) })
-}
-
-// realFloats is inexact for a function that takes no complex numbers.
-func (a *Array) realFloats() *Array {
-	return a.then(func() *Array {
-		a.requireReal()
-		return a.inexact()
-	})
-}
 
 // fitted converts integers or booleans to the integer type t, and aborts if that cannot hold one of them. It waits for
 // the device if the bounds leave that open.

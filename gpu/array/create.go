@@ -8,6 +8,7 @@ import (
 
 // The results of Full, Zeros, Ones, Eye, Arange and Linspace are untyped, like Go's constants: they take the width of
 // what they meet, and are otherwise float32 or int64. Operations that only move or select elements keep them untyped.
+// Other operations on untyped floats give float32, and formula.go says how such a result can still become float64.
 
 // Full returns an untyped array that repeats a value: Full(0, n) has integers, and Full(0.0, n) has floats. Without a
 // shape, it makes an array of a number, as in Full(1).Div(x).
@@ -26,7 +27,7 @@ func Eye(n int) *Array { return Arange(n).OneHot(n) }
 
 // Arange returns the untyped integers from 0 to n-1.
 func Arange(n int) *Array {
-	return try(func() *Array {
+	return constructed(func() *Array {
 		n := count([]int{max(n, 0)})
 		return &Array{dtype: Int64, typing: untyped, bounds: between(0, max(n-1, 0)), re: graph().Arange(n)}
 	})
@@ -34,7 +35,7 @@ func Arange(n int) *Array {
 
 // Linspace returns n evenly spaced untyped floats, of which the first is start and the last is end.
 func Linspace(start, end float64, n int) *Array {
-	return try(func() *Array {
+	return constructed(func() *Array {
 		step, positions := (end-start)/float64(max(n-1, 1)), Arange(count([]int{n}))
 		elements := positions.as(Float64).Mul(step).Add(start)
 		if n > 1 {

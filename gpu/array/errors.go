@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strings"
 
+	"idlemesh/gpu/array/internal/unreturned"
 	"idlemesh/gpu/internal/runner/abort"
 )
 
@@ -17,6 +18,8 @@ type Error struct {
 	Line int
 	Op   string // the function of this package that the line calls
 	Err  error
+
+	mark unreturned.Mark
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("%s:%d: %s: %v", e.File, e.Line, e.Op, e.Err) }
@@ -29,13 +32,13 @@ var errUnset = errors.New("the array has not been assigned; create it with a fun
 // Err returns the first error of the operations that have led to a. It runs them only if one is a Map, so a lack of
 // device memory may show only later.
 func (a *Array) Err() error {
-	if err := a.failure(); err != nil {
-		return err
-	}
-	if err := a.re.Err(); err != nil || a.im == nil {
-		return located(err)
-	}
-	return located(a.im.Err())
+	return catch(func() {
+		abort.On(a.failure())
+		abort.On(a.re.Err())
+		if a.im != nil {
+			abort.On(a.im.Err())
+		}
+	})
 }
 
 // failure returns the error that is known without running anything.
@@ -63,8 +66,12 @@ func (a *Array) then(operation func() *Array) *Array {
 	})
 }
 
-// catch returns the error with which do aborts, as an *Error.
-func catch(do func()) error { return located(abort.Catch(do)) }
+// catch runs a call through which the program can learn about elements. It returns the error with which that aborts, as
+// an *Error.
+func catch(do func()) error {
+	noteEffect(always)
+	return returned(located(abort.Catch(do)))
+}
 
 // located wraps err in an *Error with the file and line of the user's call. It returns err unchanged if that is nil or
 // already an *Error.
@@ -85,6 +92,9 @@ func locate(err error) *Error {
 	for callee, more := frames.Next(); more; {
 		var caller runtime.Frame
 		caller, more = frames.Next()
+		if caller.Function == prefix+"callStep" {
+			break
+		}
 		if name, ours := strings.CutPrefix(callee.Function, prefix); ours {
 			name = strings.TrimSuffix(name, "[...]")
 			located.Op = name[strings.LastIndex(name, ".")+1:]
@@ -107,5 +117,6 @@ type callSite struct {
 // Locate implements lazy.Origin.
 func (s *callSite) Locate(err error) error {
 	caller, _ := runtime.CallersFrames(s.counter[:]).Next()
-	return &Error{File: path.Base(caller.File), Line: caller.Line, Op: s.op, Err: err}
+	located := &Error{File: path.Base(caller.File), Line: caller.Line, Op: s.op, Err: err}
+	return failedForGood(located).err
 }

@@ -1,6 +1,8 @@
 package array
 
 import (
+	"idlemesh/gpu/array/internal/routine"
+	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
@@ -33,4 +35,32 @@ func (a *Array) Factor(call lazy.Call, others ...*Array) (result, inC *Array) {
 		}
 		return newArray(Float64, rest).as(a.dtype)
 	})
+}
+
+// Derive is how package linalg runs an algorithm on a and others as one operation, whose results keep the digits of
+// untyped floats. Programs cannot call it, because its first argument is internal.
+func (a *Array) Derive(r routine.Routine[*Array], others ...*Array) (results []*Array, err error) {
+	operands := append([]*Array{a}, others...)
+	var given []*Array
+	err = catch(func() {
+		for _, a := range operands {
+			abort.On(a.failure())
+		}
+		given = prepared(len(operands), operands)
+	})
+	if err == nil {
+		results, err = r.Compute(given)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i, result := range results {
+		compute := func(operands []*Array) *Array {
+			all, err := r.Compute(operands)
+			abort.On(err)
+			return all[i]
+		}
+		results[i] = result.then(func() *Array { return result.derivedBy(compute, len(operands), operands) })
+	}
+	return results, nil
 }

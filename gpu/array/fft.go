@@ -11,17 +11,17 @@ import (
 // FFT returns the discrete Fourier transform along an axis of any length. It is several times as fast if the length has
 // no prime factor above 5. Integers give complex128. For two dimensions, apply it to both axes.
 func (a *Array) FFT(axis int) *Array {
-	return a.then(func() *Array { return a.signal().transform(a.axis(axis)) })
+	return a.unary(func(a *Array) *Array { return a.signal().transform(a.axis(axis)) })
 }
 
 // IFFT undoes FFT.
 func (a *Array) IFFT(axis int) *Array {
-	return a.then(func() *Array { return a.signal().inverse(a.axis(axis)) })
+	return a.unary(func(a *Array) *Array { return a.signal().inverse(a.axis(axis)) })
 }
 
 // RFFT returns the first n/2 + 1 frequencies of the FFT of n real numbers, which determine the others.
 func (a *Array) RFFT(axis int) *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		a.requireReal()
 		x, axis := a.signal(), a.axis(axis)
 		n := x.shape()[axis]
@@ -37,7 +37,7 @@ func (a *Array) RFFT(axis int) *Array {
 // IRFFT undoes RFFT, and returns n real numbers along the axis. It ignores surplus frequencies, and takes missing ones
 // as zero.
 func (a *Array) IRFFT(axis, n int) *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		requirePoints(n)
 		axis := a.axis(axis)
 		spectrum := a.signal().Slice(axis, 0, n/2+1)

@@ -6,8 +6,10 @@ import (
 
 // function applies an elementwise function of real floats.
 func (a *Array) function(f func(x *Array) *Array) *Array {
-	x := a.realFloats()
-	return x.then(func() *Array { return f(x) })
+	return a.unary(func(a *Array) *Array {
+		a.requireReal()
+		return f(a.as(a.dtype.inexact()))
+	})
 }
 
 // apply computes a unary function of the kernel.
@@ -17,7 +19,7 @@ func (a *Array) apply(f kernel.Function) *Array {
 
 // Abs returns the magnitudes.
 func (a *Array) Abs() *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		switch x := a.settled(); x.dtype.kind() {
 		case boolKind, unsignedKind:
 			return x
@@ -36,7 +38,7 @@ func (a *Array) Abs() *Array {
 
 // Sign returns -1, 0 or 1, and keeps NaN.
 func (a *Array) Sign() *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		a.refuseBooleans()
 		switch a.dtype.kind() {
 		case unsignedKind:
@@ -90,15 +92,17 @@ func (a *Array) Round() *Array { return a.round(kernel.Round) }
 
 // Trunc rounds towards zero.
 func (a *Array) Trunc() *Array {
-	if a.failure() == nil && a.dtype.isWhole() {
-		return a.settled()
-	}
-	return Where(a.Less(0), a.Ceil(), a.Floor())
+	return a.unary(func(a *Array) *Array {
+		if a.dtype.isWhole() {
+			return a.settled()
+		}
+		return Where(a.Less(0), a.Ceil(), a.Floor())
+	})
 }
 
 func (a *Array) round(f kernel.Function) *Array {
 	if a.failure() == nil && a.dtype.isWhole() {
-		return a.settled()
+		return a.unary((*Array).settled)
 	}
 	return a.apply(f)
 }

@@ -11,17 +11,42 @@ import (
 // At is NumPy's a[index]. For example, a.At(i, "1:") is a[i, 1:], and a.At(a.Greater(0)) is a[a > 0].
 func (a *Array) At(index ...Index) *Array {
 	return a.then(func() *Array {
-		var s selection
-		s.resolve(a, index)
-		view := s.view(a)
-		switch {
-		case s.rows == nil:
-			return view
-		case len(s.pickedAxes) == 1 && s.place == s.pickedAxes[0]:
-			return view.gather(s.place, s.rows).Reshape(s.shape()...)
+		if needsNoFormula(a) {
+			return a.at(index)
 		}
-		return s.picked().leave(s.table().enter(view).gather(0, s.rows))
+		return deriveIndexed(func(x []*Array, index []Index) *Array { return x[0].at(index) }, index, a)
 	})
+}
+
+func (a *Array) at(index []Index) *Array {
+	var s selection
+	s.resolve(a, index)
+	view := s.view(a)
+	switch {
+	case s.rows == nil:
+		return view
+	case len(s.pickedAxes) == 1 && s.place == s.pickedAxes[0]:
+		return view.gather(s.place, s.rows).Reshape(s.shape()...)
+	}
+	return s.picked().leave(s.table().enter(view).gather(0, s.rows))
+}
+
+// deriveIndexed is derive for an operation on some values and an index, whose arrays become further operands.
+func deriveIndexed(compute func(values []*Array, index []Index) *Array, index []Index, values ...*Array) *Array {
+	index, n := slices.Clone(index), len(values)
+	var places []int
+	for i, item := range index {
+		if a, ok := item.(*Array); ok {
+			values, places, index[i] = append(values, a), append(places, i), nil
+		}
+	}
+	return derive(func(x []*Array) *Array {
+		index := slices.Clone(index)
+		for i, place := range places {
+			index[place] = x[n+i]
+		}
+		return compute(x[:n], index)
+	}, n, values...)
 }
 
 // gather selects positions of an axis, in their row-major order. They must lie from minus its length up to its length.
@@ -85,9 +110,8 @@ func (a *Array) Nonzero() *Array {
 // OneHot adds a last axis of length n, which is 1 at the position that an element names, and 0 elsewhere. It is NumPy's
 // eye(n)[a], and gives Float32.
 func (a *Array) OneHot(n int) *Array {
-	return a.then(func() *Array {
-		isHot := a.checkedPositions(n).fromStart(n).ExpandDims(-1).Equal(Arange(count([]int{n})))
-		abort.On(isHot.failure())
-		return isHot.as(Float32)
-	})
+	oneHot := func(x []*Array) *Array {
+		return x[0].checkedPositions(n).fromStart(n).ExpandDims(-1).Equal(Arange(count([]int{n}))).as(Float32)
+	}
+	return try(func() *Array { return derive(oneHot, 0, a) })
 }

@@ -21,7 +21,7 @@ func (a *Array) Bincount(minLength int) *Array {
 func (a *Array) WeightedBincount(weights *Array, minLength int) *Array {
 	return a.then(func() *Array {
 		bins, n := a.asBins(minLength)
-		return sumWeights(bins, weights, Float64, n)
+		return sumWeights(bins, weights.widened(), Float64, n)
 	})
 }
 
@@ -68,7 +68,9 @@ func (a *Array) WeightedHistogram(weights, edges *Array) *Array {
 		if weights.Size() > 0 {
 			weights.refuseBooleans()
 		}
-		return sumWeights(a.binsBetween(edges), weights, weights.dtype, edges.Size()+1).Slice(0, 1, -1)
+		n := edges.Size() + 1
+		sum := func(x []*Array) *Array { return sumWeights(x[1], x[0], x[0].dtype, n) }
+		return derive(sum, 1, weights, a.binsBetween(edges)).Slice(0, 1, -1)
 	})
 }
 

@@ -16,20 +16,25 @@ import (
 // A kernel with a list runs twice, first to count the rows, and Map waits for that. Like a slice, a copy of a List
 // refers to the same rows. It is not safe for concurrent use outside a kernel.
 type List[T any] struct {
-	rows *[]*lazy.Tensor // each holds the bytes of some rows
+	rows *listRows
 	// appendRow is set in the lists that items get outside the sandbox.
 	appendRow func([]byte)
+}
+
+type listRows struct {
+	mutable
+	parts []*lazy.Tensor // each holds the bytes of some rows
 }
 
 // anyList is a List of any type.
 type anyList interface {
 	elementType() reflect.Type
-	parts() *[]*lazy.Tensor
+	state() *listRows
 	appendingTo(func([]byte)) anyList
 }
 
 // NewList returns a list without rows.
-func NewList[T any]() List[T] { return List[T]{rows: new([]*lazy.Tensor)} }
+func NewList[T any]() List[T] { return List[T]{rows: &listRows{since: now()}} }
 
 // Append adds a row.
 func (l List[T]) Append(row T) {
@@ -38,22 +43,30 @@ func (l List[T]) Append(row T) {
 		l.appendRow(data)
 		return
 	}
-	*l.rows = append(*l.rows, uploadBytes(data).Reshape(1, len(data)))
+	err := abort.Catch(func() {
+		beforeChange(l.rows.since)
+		l.rows.parts = append(l.rows.parts, uploadBytes(data).Reshape(1, len(data)))
+	})
+	if err != nil {
+		l.rows.fail(failedForGood(located(err)).err)
+	}
 }
 
-// Array returns the rows along the first axis, as Map returns results of their type. A kernel cannot call it.
+// Array returns the rows along the first axis, as Map returns results of their type, or the error of a Map that should
+// have appended some. A kernel cannot call it.
 func (l List[T]) Array() *Array {
 	return try(func() *Array {
 		typ := plainType[T]()
 		if l.rows == nil {
 			abort.Errorf("the list has not been created; use NewList")
 		}
-		all := lazy.Concat(0, append(slices.Clone(*l.rows), graph().Zeros(kernel.U8, 0, int(typ.Size())))...)
+		abort.On(l.rows.err)
+		all := lazy.Concat(0, append(slices.Clone(l.rows.parts), graph().Zeros(kernel.U8, 0, int(typ.Size())))...)
 		layout := layoutOf(typ)
 		return layout.decode(all, slices.Concat(all.Shape()[:1], layout.axes))
 	})
 }
 
 func (List[T]) elementType() reflect.Type            { return reflect.TypeFor[T]() }
-func (l List[T]) parts() *[]*lazy.Tensor             { return l.rows }
+func (l List[T]) state() *listRows                   { return l.rows }
 func (List[T]) appendingTo(add func([]byte)) anyList { return List[T]{appendRow: add} }

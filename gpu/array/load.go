@@ -67,7 +67,7 @@ func load(path string, rows *span) (*Array, error) {
 		})
 		return a
 	})
-	return a, a.failure()
+	return a, returned(a.failure())
 }
 
 // A pathSuffix is what a path says after the name of its file.

@@ -1,105 +1,124 @@
 package array_test
 
 import (
+	"flag"
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/array/internal/unreturned"
+	"idlemesh/gpu/array/testdata/loops"
 )
 
-func blend(x *float32, i int32, all []float32) { *x = *x/2 + all[(int(i)+1)%len(all)]/4 }
-
-// drawStep returns a step whose results are random operations on its state, including views of it and the state itself.
-func drawStep(seed uint64, n int) array.StepFunc {
-	source, matrix := array.Linspace(0, 1, 400).AsType(array.Float32), array.Eye(n).Mul(0.5).Add(0.01)
-	return func(t *array.Array, state []*array.Array) (next, kept []*array.Array) {
-		random, all := rand.New(rand.NewPCG(seed, 0)), slices.Clone(state)
-		pick := func() *array.Array { return all[random.IntN(len(all))] }
-		operations := []func() *array.Array{
-			func() *array.Array { return pick().Add(pick()).Mul(0.5) },
-			func() *array.Array { return pick().Sub(source.At(t)).Tanh() },
-			func() *array.Array { return pick().At("::-1") },
-			func() *array.Array { return pick().With(pick().At(0), -1) },
-			func() *array.Array { return matrix.MatMul(pick()).Tanh() },
-			func() *array.Array { return pick().Mean().BroadcastTo(n) },
-			func() *array.Array { return array.Map(blend, pick(), array.Iota(n), pick()) },
-			func() *array.Array { return array.Map(blend, pick(), t, []float32{1, 2, 3}) },
-			func() *array.Array { return array.Ones(n) },
-		}
-		for range random.IntN(8) {
-			all = append(all, operations[random.IntN(len(operations))]())
-		}
-		for range state {
-			next = append(next, pick())
-		}
-		return next, []*array.Array{pick().At(0), pick().Greater(0.1), t}[:random.IntN(4)]
-	}
-}
+var (
+	firstLoop = flag.Uint64("first-loop", 0, "the seed of the first generated loop")
+	loopCount = flag.Uint64("loops", 200, "the number of generated loops")
+)
 
 func TestScanEqualsItsLoop(t *testing.T) {
-	for seed := range uint64(150) {
-		random := rand.New(rand.NewPCG(seed, 1))
-		n, steps := 1+random.IntN(9), 1+random.IntN(150)
-		step, start := drawStep(seed, n), []*array.Array{}
-		for i := range 1 + random.IntN(3) {
-			start = append(start, array.Linspace(float64(i), -1, n))
-		}
-		final, kept := array.Scan(steps, start, step)
-		state, rows := slices.Clone(start), make([][]*array.Array, len(kept))
-		for i, a := range state {
-			state[i] = a.AsType(array.Float32)
-		}
-		for i := range steps {
-			var results []*array.Array
-			state, results = step(array.Full(i).AsType(array.Int32), state)
-			for j, a := range results {
-				rows[j] = append(rows[j], a)
-			}
-			for j, a := range state {
-				state[j] = a.AsType(array.Float32)
-			}
-		}
-		for _, list := range rows {
-			state = append(state, array.Stack(0, list...))
-		}
-		for i, have := range append(final, kept...) {
-			want := state[i]
-			if !slices.Equal(must(have.Float64s()), must(want.Float64s())) || !slices.Equal(have.Shape(), want.Shape()) {
-				t.Fatalf("seed %d: array %d is %v, want %v", seed, i, have, want)
-			}
+	for seed := *firstLoop; seed < *firstLoop+*loopCount; seed++ {
+		if difference := loops.Difference(seed); difference != "" {
+			t.Errorf("seed %d: %s", seed, difference)
 		}
 	}
 }
 
-func TestScanRefusesWhatOneCallCannotRecord(t *testing.T) {
-	var leaked *array.Array
-	sums := array.NewSums(3)
-	scan := func(step func(x *array.Array) *array.Array) *array.Array {
-		final, _ := array.Scan(100, []*array.Array{array.Zeros(3)},
-			func(_ *array.Array, state []*array.Array) (next, _ []*array.Array) {
-				leaked = state[0].Add(1)
-				return []*array.Array{step(state[0])}, nil
-			})
-		return final[0]
-	}
-	scan(func(x *array.Array) *array.Array { return x })
-	other := leaked
-	for want, have := range map[string]*array.Array{
-		"a step can neither read":          scan(func(x *array.Array) *array.Array { return x.At(x.Greater(0)) }),
-		"float32 [3] before a step":        scan(func(x *array.Array) *array.Array { return x.At("1:") }),
-		"float64 [3] after it":             scan(func(x *array.Array) *array.Array { return x.AsType(array.Float64) }),
-		"must return what is needed later": leaked.Sum(),
-		"an array of another Scan's step":  scan(func(x *array.Array) *array.Array { return x.Add(other) }),
-		"pass it to Scan after the step": scan(func(*array.Array) *array.Array {
-			return array.Map(countAndFail, array.Iota(3), sums)
-		}),
-		"would get the same numbers": scan(func(x *array.Array) *array.Array { return x.Add(array.NewRandom(1).Normal(3)) }),
+func lookUpAndCount(i int32, table []float32, sums array.Sums) { sums.Add(0, int64(table[i])) }
+
+func collectAll(x int32, found array.List[int32]) { found.Append(x) }
+
+// scanOne runs a loop with one array as its state. It also returns how often the step was called.
+func scanOne(steps int, start *array.Array, step func(t, x *array.Array) *array.Array, named ...array.Accumulator) (
+	final, kept *array.Array, calls int,
+) {
+	finals, all := array.Scan(steps, []*array.Array{start},
+		func(t *array.Array, state []*array.Array) (next, kept []*array.Array) {
+			calls++
+			next = []*array.Array{step(t, state[0])}
+			return next, next
+		}, named...)
+	return finals[0], all[0], calls
+}
+
+func TestScanRecordsWhatItCan(t *testing.T) {
+	sums, source := array.NewSums(1), array.Linspace(0, 1, 500).Sin()
+	for name, test := range map[string]struct {
+		start *array.Array
+		step  func(t, x *array.Array) *array.Array
+	}{
+		"an untyped start":    {array.Zeros(3), func(t, x *array.Array) *array.Array { return x.Add(source.At(t)) }},
+		"a start that widens": {array.Zeros(3), func(_, x *array.Array) *array.Array { return x.Add(vector(0.1)) }},
+		"pointer jumping":     {vector[int32](0, 0, 1), func(_, x *array.Array) *array.Array { return x.At(x) }},
+		"a counter":           {vector(0), func(_, x *array.Array) *array.Array { return x.Add(1) }},
+		"a power of t":        {vector(0.0), func(t, x *array.Array) *array.Array { return x.Add(vector(0.5).Pow(t)) }},
+		"accumulators": {vector[float32](1), func(_, x *array.Array) *array.Array {
+			array.Map(lookUpAndCount, 0, x, sums)
+			array.Map(lookUpAndCount, 0, x, array.NewSums(1))
+			return x
+		}},
 	} {
-		if err := array.Eval(have); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("the error is %v, want %s", err, want)
+		final, _, calls := scanOne(500, test.start, test.step, sums)
+		if err := final.Err(); err != nil || calls > 4 {
+			t.Errorf("%s: the step was called %d times, and the error is %v", name, calls, err)
 		}
+	}
+}
+
+func TestStepNumberComputesLikeAGoNumber(t *testing.T) {
+	last := func(start *array.Array, step func(t, x *array.Array) *array.Array) *array.Array {
+		final, _, _ := scanOne(3001, start, step)
+		return final
+	}
+	timed := func(t, x *array.Array) *array.Array { return x.Mul(0).Add(t.Mul(0.0001)) }
+	checkExamples(t, []example{
+		{last(vector(0), func(t, _ *array.Array) *array.Array { return t.Mul(1_000_000) }), "int64 3000000000"},
+		{last(vector[int32](0), func(t, x *array.Array) *array.Array { return x.Add(t.Mod(2)) }), "int32 [1500]"},
+		{last(vector[float32](0), timed), "float32 [0.3]"},
+		{last(vector(0.0), timed), "float64 [0.3]"},
+	})
+}
+
+func TestScanWithoutStepsChangesNothing(t *testing.T) {
+	named, unnamed := array.NewSums(1), array.NewSums(1)
+	final, kept, _ := scanOne(0, vector[float32](1, 2), func(_, x *array.Array) *array.Array {
+		array.Map(lookUpAndCount, 0, x, named)
+		array.Map(lookUpAndCount, 0, x, unnamed)
+		return x.Add(1)
+	}, named)
+	have := fmt.Sprint(final, kept.Shape(), named.Array(), unnamed.Array())
+	if want := "[1 2] [0 2] [0] [0]"; have != want {
+		t.Errorf("the results are %s, want %s", have, want)
+	}
+}
+
+func TestFailureReachesAllThatItWouldHaveChanged(t *testing.T) {
+	missing, _ := array.Load("absent")
+	sums, found := array.NewSums(1), array.NewList[int32]()
+	final, kept, calls := scanOne(1000, missing, func(_, x *array.Array) *array.Array {
+		array.Map(lookUpAndCount, 0, x, sums)
+		return x
+	})
+	array.Map(collectAll, missing, found)
+	for i, a := range []*array.Array{final, kept, sums.Array(), found.Array()} {
+		if err := a.Err(); !strings.Contains(fmt.Sprint(err), "absent") {
+			t.Errorf("array %d has the error %v", i, err)
+		}
+	}
+	if calls != 1 {
+		t.Errorf("the step was called %d times", calls)
+	}
+}
+
+func TestOnlyADroppedFailureIsUnreturned(t *testing.T) {
+	unreturned.Take()
+	table := []float32{1}
+	checked, tallied := array.Map(lookUp, 1, table), array.NewSums(1)
+	array.Map(lookUpAndCount, 2, table, tallied)
+	array.Map(lookUp, array.Iota(4), table)
+	_, _ = checked.Add(1).Item()
+	_ = tallied.Array().String()
+	if errs := unreturned.Take(); len(errs) != 1 || !strings.Contains(errs[0].Error(), "lookUp: item 1") {
+		t.Errorf("the unreturned failures are %v", errs)
 	}
 }

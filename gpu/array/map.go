@@ -36,12 +36,14 @@ import (
 // the error.
 //
 // Like other operations, Map runs when a value is read. If an item panics or does not end, the error names it and its
-// line, and also fails the Maps that were called between this one and that read. Outside the sandbox, Map calls the
-// function itself at once, so "go test" and debuggers work.
+// line, and also fails the Maps that were called between this one and that read. A Map that fails also fails its
+// accumulators and lists, and it fails the job unless some call returns its error.
+//
+// Outside the sandbox, Map calls the function itself at once, so "go test" and debuggers work.
 func Map(kernel any, args ...any) *Array {
 	site := callSite{op: "Map"}
 	runtime.Callers(2, site.counter[:])
-	return try(func() *Array {
+	result := try(func() *Array {
 		m := mapping{signature: signatureOf(kernel), site: site}
 		defer m.release()
 		if n := len(m.results); n > 1 {
@@ -54,6 +56,30 @@ func Map(kernel any, args ...any) *Array {
 		}
 		return m.extract(rows, 0)
 	})
+	if result.err == nil {
+		return result
+	}
+	for _, m := range mutablesIn(args) {
+		m.fail(result.err)
+	}
+	return failedForGood(result.err)
+}
+
+// mutablesIn returns the accumulators and lists among some arguments.
+func mutablesIn(args []any) (all []*mutable) {
+	for _, x := range args {
+		switch x := x.(type) {
+		case Accumulator:
+			if x.state() != nil {
+				all = append(all, &x.state().mutable)
+			}
+		case anyList:
+			if x.state() != nil {
+				all = append(all, &x.state().mutable)
+			}
+		}
+	}
+	return all
 }
 
 // MapAll runs a kernel with any number of results, waits for it, and returns an array for each result. With an error,
@@ -119,6 +145,9 @@ func (m *mapping) run(args []any) *lazy.Tensor {
 		m.countRows()
 	}
 	rows := m.launch()
+	if rows.IsTraced() {
+		tell(func(w *watch) { w.launches = append(w.launches, rows) })
+	}
 	// The first call tells how long an item takes, and so how much work the graph may gather.
 	if !m.hasRun.Swap(true) || !isDeferred {
 		abort.On(rows.Err())
@@ -132,6 +161,9 @@ func (m *mapping) take(args []any) {
 		if a, ok := x.(*Array); ok {
 			abort.On(a.failure())
 		}
+	}
+	for _, shared := range mutablesIn(args) {
+		abort.On(shared.err)
 	}
 	if spare := m.spare.Swap(nil); spare != nil {
 		m.arguments, m.borrowed = *spare, spare
@@ -239,9 +271,7 @@ func (m *mapping) firstRows() *lazy.Tensor {
 // countRows runs the items without any effect, and learns how many rows each appends to each list. It then gives the
 // lists the cells that take those rows.
 func (m *mapping) countRows() {
-	if isInStep() {
-		abort.Errorf("kernel %s appends to a list, whose length a step of Scan cannot know; write the loop with for", m.name)
-	}
+	noteEffect(always)
 	rows, counter := m.launch(), m.rowSize/wordSize-m.lists
 	for i := range m.arguments {
 		arg := &m.arguments[i]
@@ -255,7 +285,7 @@ func (m *mapping) countRows() {
 			abort.Errorf("kernel %s appends %d rows to argument %d, which exceed 2 GiB", m.name, total, i+1)
 		}
 		arg.length, arg.tensor = int(total), ends.Sub(counts).as(Int32).tensor()
-		arg.cells = &cells{length: ceilDiv(int(total)*int(arg.element.Size()), cellSize)}
+		arg.cells = &cells{since: never, length: ceilDiv(int(total)*int(arg.element.Size()), cellSize)}
 		m.cells.add(arg.cells)
 		counter++
 	}
@@ -270,7 +300,7 @@ func (m *mapping) commit() {
 	for i := range m.arguments {
 		if arg := &m.arguments[i]; arg.source == fromList && arg.length > 0 {
 			size := int(arg.element.Size())
-			*arg.list = append(*arg.list, arg.cells.tensor().Reinterpret(kernel.U8, arg.length, size))
+			arg.list.parts = append(arg.list.parts, arg.cells.tensor().Reinterpret(kernel.U8, arg.length, size))
 		}
 	}
 }

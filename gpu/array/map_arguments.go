@@ -39,7 +39,7 @@ type argument struct {
 	divisor int
 
 	cells *cells
-	list  *[]*lazy.Tensor
+	list  *listRows
 }
 
 // take checks that x suits a parameter, and decides how the items get their value.
@@ -76,12 +76,19 @@ func (arg *argument) takeShared(x any) {
 	}
 	if arg.source == fromCells {
 		arg.cells = x.(Accumulator).state()
-	} else if arg.list = x.(anyList).parts(); arg.list == nil {
+		return
+	}
+	arg.list = x.(anyList).state()
+	if arg.list == nil {
 		abort.Errorf("the list has not been created; use NewList")
 	}
+	arg.list.beforeChange()
 }
 
 func (arg *argument) takeArray(a *Array) {
+	if arg.dtype.isWide() {
+		a = a.widened()
+	}
 	if arg.element.Kind() == reflect.Complex128 && !a.isReal() {
 		a = Stack(-1, a.Real(), a.Imag())
 	}

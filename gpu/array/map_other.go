@@ -158,7 +158,7 @@ func (r *itemRunner) uniform(p *parameter, data []byte, source int, detail uint6
 		accumulator := reflect.Zero(p.typ).Interface().(Accumulator)
 		before := [...]uint32{0, r.request.Sums, r.request.Sums + r.request.Minima}[accumulator.list()]
 		part := reinterpret[int64](r.cells)[int(before)+source:][:detail]
-		return reflect.ValueOf(accumulator.over(&cells{length: len(part), host: part}))
+		return reflect.ValueOf(accumulator.over(&cells{since: never, length: len(part), host: part}))
 	case p.typ.Kind() == reflect.String:
 		return reflect.ValueOf(string(data)).Convert(p.typ)
 	case p.source == fromAll:

@@ -156,10 +156,8 @@ func (a *Array) requireFit(other *Array) {
 	}
 }
 
-// pair converts a and an operand to their common type.
-func (a *Array) pair(x Operand) (left, right *Array) {
-	abort.On(a.failure())
-	b := toArray(x)
+// pair converts two arrays to their common type.
+func (a *Array) pair(b *Array) (left, right *Array) {
 	if a.dtype == b.dtype {
 		return a, b
 	}

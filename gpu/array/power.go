@@ -13,14 +13,18 @@ const mostProducts = 128
 // Pow returns a to the power of x. An integer cannot have a negative integer as its exponent, and a complex number
 // needs a whole one.
 func (a *Array) Pow(x Operand) *Array {
-	return a.binary(x, func(a, b *Array) *Array {
+	p, isNumber := realNumber(x)
+	if e, ok := x.(*Array); ok && e.failure() == nil && e.hasLooseBounds() && e.bounds.magnitude() > mostProducts {
+		noteEffect(always) // The bounds decide the method, and with it the last bits.
+	}
+	return a.binary(x, func(a, exponents *Array) *Array {
+		a, b := a.pair(exponents)
 		if a.dtype == Bool {
 			a, b = numeric(a, b)
 		}
 		a = a.settled()
-		p, isNumber := realNumber(x)
 		isSmall := isNumber && math.Abs(p) <= mostProducts
-		switch exponents := toArray(x); {
+		switch {
 		case isSmall && p == math.Trunc(p) && (p >= 0 || !a.dtype.isInteger()):
 			return a.wholePower(int(p))
 		case exponents.dtype.isWhole() && (a.dtype.kind() != floatKind || exponents.bounds.magnitude() <= mostProducts):

@@ -46,7 +46,7 @@ func (f bilinearFunc) ofIntegers(a, b *Array, terms int) *Array {
 // MatMul is NumPy's a @ b. It multiplies the matrices in the last two axes, and broadcasts over the others. A vector
 // counts as a row on the left, and as a column on the right.
 func (a *Array) MatMul(b *Array) *Array {
-	return a.then(func() *Array {
+	return a.binary(b, func(a, b *Array) *Array {
 		left, right := a.shape(), b.shape()
 		leftBatch, rightBatch := left[:max(len(left)-2, 0)], right[:max(len(right)-2, 0)]
 		broadcasts := len(rightBatch) == 0 || abort.Catch(func() { host.Broadcast(leftBatch, rightBatch) }) == nil
@@ -85,7 +85,7 @@ const (
 // scipy.signal.convolve2d, repeated for any earlier axes. The array counts as padded with zeros, unless the
 // mode names another border.
 func (a *Array) Convolve(filter *Array, mode Mode) *Array {
-	return a.then(func() *Array {
+	return a.binary(filter, func(a, filter *Array) *Array {
 		if filter.rank() < 1 || filter.rank() > min(2, a.rank()) || filter.Size() == 0 {
 			abort.Errorf("cannot convolve shape %v with shape %v: a filter has one or two axes, and is not empty",
 				a.shape(), filter.shape())
@@ -104,7 +104,7 @@ func (a *Array) Convolve(filter *Array, mode Mode) *Array {
 // Conv2D is a convolutional layer, like PyTorch's conv2d with a stride of 1. The axes of a and of the filters are their
 // number, the channels, the height and the width. Unlike Convolve, it does not flip the filters.
 func (a *Array) Conv2D(filters *Array, mode Mode) *Array {
-	return a.then(func() *Array {
+	return a.binary(filters, func(a, filters *Array) *Array {
 		if a.rank() != 4 || filters.rank() != 4 || a.Dim(1) != filters.Dim(1) || count(filters.shape()[2:]) == 0 {
 			abort.Errorf("images of shape %v and filters of shape %v need four axes, and equally many channels",
 				a.shape(), filters.shape())

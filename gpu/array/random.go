@@ -55,10 +55,7 @@ func (r *Random) isWide() bool {
 }
 
 func (r *Random) draw(distribution kernel.Function, shape []int) *Array {
-	if isInStep() {
-		abort.Errorf("every step of Scan would get the same numbers; draw those of all steps before it and select with t, " +
-			"or draw in a kernel with package rng")
-	}
+	beforeChange(always)
 	used := uint64(ceilDiv(count(shape), lazy.NumbersPerCounter))
 	numbers := graph().Random(distribution, r.seed, r.counter.Add(used)-used, slices.Clone(shape))
 	if distribution == kernel.Bits {

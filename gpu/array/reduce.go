@@ -11,12 +11,14 @@ import (
 // Sum adds the elements along the given axes, or along all. It adds in blocks, so its error grows slowly with their
 // number. Integers give 64 bits, and the sum of booleans is their count.
 func (a *Array) Sum(axes ...int) *Array {
-	return a.then(func() *Array { return a.reduce(kernel.Plus, a.dtype.accumulator(), axes) })
+	axes = slices.Clone(axes)
+	return a.unary(func(a *Array) *Array { return a.reduce(kernel.Plus, a.dtype.accumulator(), axes) })
 }
 
 // Prod multiplies the elements along the given axes, or along all. Integers give 64 bits.
 func (a *Array) Prod(axes ...int) *Array {
-	return a.then(func() *Array { return a.reduce(kernel.Times, a.dtype.accumulator(), axes) })
+	axes = slices.Clone(axes)
+	return a.unary(func(a *Array) *Array { return a.reduce(kernel.Times, a.dtype.accumulator(), axes) })
 }
 
 // accumulator returns the type of sums and products.
@@ -37,7 +39,8 @@ func (a *Array) Min(axes ...int) *Array { return a.extremeAlong(kernel.Least, ax
 func (a *Array) Max(axes ...int) *Array { return a.extremeAlong(kernel.Most, axes) }
 
 func (a *Array) extremeAlong(f kernel.Function, axes []int) *Array {
-	return a.then(func() *Array {
+	axes = slices.Clone(axes)
+	return a.unary(func(a *Array) *Array {
 		a.requireReal()
 		for _, axis := range a.reducedAxes(axes) {
 			if a.shape()[axis] == 0 {
@@ -61,7 +64,8 @@ func (a *Array) All(axes ...int) *Array { return a.Not().Any(axes...).Not() }
 
 // Mean returns the average along the given axes, or along all. For integers, it gives float64.
 func (a *Array) Mean(axes ...int) *Array {
-	return a.then(func() *Array {
+	axes = slices.Clone(axes)
+	return a.unary(func(a *Array) *Array {
 		t := a.dtype
 		if t.isWhole() {
 			t = Float64
@@ -73,7 +77,8 @@ func (a *Array) Mean(axes ...int) *Array {
 
 // Var returns the variance along the given axes, or along all. As in NumPy, it divides by the number of elements.
 func (a *Array) Var(axes ...int) *Array {
-	return a.then(func() *Array {
+	axes = slices.Clone(axes)
+	return a.unary(func(a *Array) *Array {
 		mean := a.Mean(axes...).Reshape(a.keptShape(axes)...)
 		return a.Sub(mean).squaredNorm().Mean(axes...)
 	})

@@ -19,7 +19,7 @@ func (a *Array) CumMin(axis int) *Array { return a.accumulate(kernel.Least, axis
 func (a *Array) CumMax(axis int) *Array { return a.accumulate(kernel.Most, axis) }
 
 func (a *Array) accumulate(f kernel.Function, axis int) *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		axis, t, isArithmetic := a.axis(axis), a.dtype, f == kernel.Plus || f == kernel.Times
 		if isArithmetic {
 			t = t.accumulator()

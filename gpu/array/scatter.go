@@ -14,8 +14,9 @@ import (
 // It fails if the type of a cannot hold every value of the other's type. An untyped array takes the width of the value
 // instead. With reuses the memory of a if the program has no other use for it.
 func (a *Array) With(value Operand, index ...Index) *Array {
-	return a.then(func() *Array {
-		values := a.assignable(value)
+	return a.assign(value, index, func(x []*Array, index []Index) *Array {
+		a := x[0]
+		values := a.assignable(x[1])
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
@@ -25,9 +26,19 @@ func (a *Array) With(value Operand, index ...Index) *Array {
 	})
 }
 
+// assign applies an operation to a, a value and an index.
+func (a *Array) assign(value Operand, index []Index, f func(values []*Array, index []Index) *Array) *Array {
+	return a.then(func() *Array {
+		values := toArray(value)
+		if needsNoFormula(a, values) {
+			return f([]*Array{a, values}, slices.Clone(index))
+		}
+		return deriveIndexed(f, index, a, values)
+	})
+}
+
 // assignable returns the values for an assignment into a, and aborts if that would narrow them.
-func (a *Array) assignable(value Operand) *Array {
-	values := toArray(value)
+func (a *Array) assignable(values *Array) *Array {
 	values.requireFit(a)
 	if a.typing == typed && resultType(a, values) != a.dtype {
 		abort.Errorf("an array of %v would narrow the values, which need %v; convert one of them with AsType", a.dtype,
@@ -54,8 +65,8 @@ func (a *Array) wholeMask(index []Index) *Array {
 // AddAt returns the array that numpy.add.at(a, index, value) would leave, and does not change a. A position that
 // repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram. It refuses what With does.
 func (a *Array) AddAt(value Operand, index ...Index) *Array {
-	return a.then(func() *Array {
-		a, values := a.pair(a.assignable(value))
+	return a.assign(value, index, func(x []*Array, index []Index) *Array {
+		a, values := x[0].pair(x[0].assignable(x[1]))
 		return a.settled().update(index, values.settled(), (*Array).Add, (*Array).addRows)
 	})
 }

@@ -28,15 +28,15 @@ func sequence(start, end int) []int {
 
 // Reshape returns the elements in another shape. One length may be -1, which stands for the rest.
 func (a *Array) Reshape(shape ...int) *Array {
-	return try(func() *Array {
-		abort.On(a.failure())
-		lengths := slices.Clone(shape)
+	shape = slices.Clone(shape)
+	return a.unary(func(a *Array) *Array {
+		lengths := shape
 		if i := slices.Index(shape, -1); i >= 0 {
 			others := replaced(shape, i)
 			if slices.ContainsFunc(others, func(n int) bool { return n <= 0 }) {
 				abort.Errorf("cannot reshape %v to %v: beside -1, all lengths must be positive", a.shape(), shape)
 			}
-			lengths[i] = a.Size() / count(others)
+			lengths = replaced(shape, i, a.Size()/count(others))
 		}
 		if count(lengths) != a.Size() {
 			abort.Errorf("cannot reshape %v to %v", a.shape(), shape)
@@ -50,7 +50,8 @@ func (a *Array) T() *Array { return a.Transpose() }
 
 // Transpose returns the array whose axis i is axes[i] of a. Without axes, it reverses them.
 func (a *Array) Transpose(axes ...int) *Array {
-	return a.then(func() *Array {
+	axes = slices.Clone(axes)
+	return a.unary(func(a *Array) *Array {
 		order := a.axes(axes)
 		if len(axes) == 0 {
 			order = sequence(0, a.rank())
@@ -88,7 +89,8 @@ func (a *Array) Squeeze(axis int) *Array {
 
 // BroadcastTo repeats a to fill a shape, without a copy.
 func (a *Array) BroadcastTo(shape ...int) *Array {
-	return a.then(func() *Array {
+	shape = slices.Clone(shape)
+	return a.unary(func(a *Array) *Array {
 		common := host.Broadcast(a.shape(), shape)
 		if !slices.Equal(common, shape) {
 			abort.Errorf("shape %v does not broadcast to %v", a.shape(), shape)
@@ -103,7 +105,7 @@ const End = math.MaxInt32
 // Slice returns the positions from start up to end of one axis. As in Python, a negative position counts from the end,
 // and one beyond the axis is clamped.
 func (a *Array) Slice(axis, start, end int) *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		axis := a.axis(axis)
 		stride := span{start, end, 1}.resolve(a.shape()[axis])
 		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Slice(axis, stride) })
@@ -112,7 +114,7 @@ func (a *Array) Slice(axis, start, end int) *Array {
 
 // Flip reverses the order along an axis.
 func (a *Array) Flip(axis int) *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		axis := a.axis(axis)
 		return a.gather(axis, Full(a.shape()[axis]-1).Sub(Arange(a.shape()[axis])))
 	})
@@ -128,7 +130,7 @@ func (a *Array) Roll(axis, shift int) *Array {
 
 // Pad adds zeros before and after the elements of an axis.
 func (a *Array) Pad(axis, before, after int) *Array {
-	return a.then(func() *Array {
+	return a.unary(func(a *Array) *Array {
 		axis := a.axis(axis)
 		padded := a.each(func(t *lazy.Tensor) *lazy.Tensor {
 			zeros := func(n int) *lazy.Tensor { return graph().Zeros(t.DType(), replaced(t.Shape(), axis, n)...) }
@@ -139,12 +141,18 @@ func (a *Array) Pad(axis, before, after int) *Array {
 	})
 }
 
-// Concat joins arrays along one of their axes.
-func Concat(axis int, arrays ...*Array) *Array {
+func joined(arrays []*Array, join operation) *Array {
 	return try(func() *Array {
 		if len(arrays) == 0 {
 			abort.Errorf("there are no arrays to join")
 		}
+		return derive(join, len(arrays), arrays...)
+	})
+}
+
+// Concat joins arrays along one of their axes.
+func Concat(axis int, arrays ...*Array) *Array {
+	return joined(arrays, func(arrays []*Array) *Array {
 		first, axis := arrays[0].shape(), arrays[0].axis(axis)
 		for _, a := range arrays {
 			if a.rank() != len(first) || !slices.Equal(replaced(a.shape(), axis), replaced(first, axis)) {
@@ -157,10 +165,7 @@ func Concat(axis int, arrays ...*Array) *Array {
 
 // Stack joins arrays of one shape along a new axis.
 func Stack(axis int, arrays ...*Array) *Array {
-	return try(func() *Array {
-		if len(arrays) == 0 {
-			abort.Errorf("there are no arrays to join")
-		}
+	return joined(arrays, func(arrays []*Array) *Array {
 		for _, a := range arrays {
 			if !slices.Equal(arrays[0].shape(), a.shape()) {
 				abort.Errorf("cannot stack shapes %v and %v", arrays[0].shape(), a.shape())

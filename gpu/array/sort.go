@@ -8,7 +8,7 @@ import (
 
 // Sort orders the elements along an axis, from the smallest to the largest and then NaN.
 func (a *Array) Sort(axis int) *Array {
-	return a.then(func() *Array { return a.sorted(axis, 0, a.shape()[a.axis(axis)]) })
+	return a.unary(func(a *Array) *Array { return a.sorted(axis, 0, a.shape()[a.axis(axis)]) })
 }
 
 // ArgSort returns the positions that Sort takes its elements from. Equal elements keep their order.
@@ -25,7 +25,7 @@ func (a *Array) TopK(axis, k int) (values, positions *Array) {
 		}
 		return a.sorted(axis, kernel.Descending|kernel.Positions, k)
 	})
-	return positions.then(func() *Array { return a.settled().TakeAlong(axis, positions) }), positions
+	return a.unary((*Array).settled).TakeAlong(axis, positions), positions
 }
 
 // sorted returns the first k results of array_sort along an axis.

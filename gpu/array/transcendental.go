@@ -67,15 +67,14 @@ func (a *Array) Cbrt() *Array {
 
 // ofTwo applies a function of real floats to a and x, after converting both to one type.
 func (a *Array) ofTwo(x Operand, f func(a, b *Array) *Array) *Array {
-	return a.then(func() *Array {
-		b := toArray(x)
+	return a.binary(x, func(a, b *Array) *Array {
 		t := resultType(a, b).inexact()
 		if a.typing == typed && b.typing == typed && a.dtype.isWhole() && b.dtype.isWhole() {
 			t = commonType(a.dtype.inexact(), b.dtype.inexact())
 		} else if a.typing == typed && a.dtype.isInteger() && b.isGoInteger() { // It need not fit, as it becomes a float.
 			t = a.dtype.inexact()
 		}
-		a, b := a.as(t), b.as(t)
+		a, b = a.as(t), b.as(t)
 		a.requireReal()
 		return f(a, b)
 	})
@@ -130,18 +129,16 @@ func (a *Array) ArcTan2(x Operand) *Array {
 }
 
 // ArcTan returns the inverse tangents.
-func (a *Array) ArcTan() *Array { return a.realFloats().ArcTan2(1) }
+func (a *Array) ArcTan() *Array { return a.function(func(x *Array) *Array { return x.ArcTan2(1) }) }
 
 // ArcSin returns the inverse sines.
 func (a *Array) ArcSin() *Array {
-	x := a.realFloats()
-	return x.ArcTan2(x.otherLeg())
+	return a.function(func(x *Array) *Array { return x.ArcTan2(x.otherLeg()) })
 }
 
 // ArcCos returns the inverse cosines.
 func (a *Array) ArcCos() *Array {
-	x := a.realFloats()
-	return x.otherLeg().ArcTan2(x)
+	return a.function(func(x *Array) *Array { return x.otherLeg().ArcTan2(x) })
 }
 
 // otherLeg returns sqrt(1 - a²) without cancellation.
@@ -150,16 +147,18 @@ func (a *Array) otherLeg() *Array { return a.Neg().Add(1).Mul(a.Add(1)).Sqrt() }
 // Sinh returns the hyperbolic sines.
 func (a *Array) Sinh() *Array {
 	const negligibleFrom = 20 // From this argument on, exp(-x) does not count even in float64.
-	x := a.realFloats()
-	size := x.Abs()
-	t := size.Expm1()
-	return Where(size.Less(negligibleFrom), t.Add(t.Div(t.Add(1))).Mul(0.5), size.halfExp()).Mul(x.Sign())
+	return a.function(func(x *Array) *Array {
+		size := x.Abs()
+		t := size.Expm1()
+		return Where(size.Less(negligibleFrom), t.Add(t.Div(t.Add(1))).Mul(0.5), size.halfExp()).Mul(x.Sign())
+	})
 }
 
 // Cosh returns the hyperbolic cosines.
 func (a *Array) Cosh() *Array {
-	x := a.realFloats()
-	return x.halfExp().Add(x.Neg().halfExp()).Maximum(1)
+	return a.function(func(x *Array) *Array {
+		return x.halfExp().Add(x.Neg().halfExp()).Maximum(1)
+	})
 }
 
 // halfExp returns exp(a)/2, which is finite for some a whose exp is not.
@@ -173,23 +172,26 @@ const hugeArgument = 1 << 28
 
 // ArcSinh returns the inverse hyperbolic sines.
 func (a *Array) ArcSinh() *Array {
-	x := a.realFloats()
-	size, square := x.Abs(), x.Square()
-	moderate := size.Add(square.Div(square.Add(1).Sqrt().Add(1))).Log1p()
-	return Where(size.Greater(hugeArgument), size.Log().Add(math.Ln2), moderate).Mul(x.Sign())
+	return a.function(func(x *Array) *Array {
+		size, square := x.Abs(), x.Square()
+		moderate := size.Add(square.Div(square.Add(1).Sqrt().Add(1))).Log1p()
+		return Where(size.Greater(hugeArgument), size.Log().Add(math.Ln2), moderate).Mul(x.Sign())
+	})
 }
 
 // ArcCosh returns the inverse hyperbolic cosines.
 func (a *Array) ArcCosh() *Array {
-	x := a.realFloats()
-	t := x.Sub(1)
-	moderate := t.Add(t.Sqrt().Mul(x.Add(1).Sqrt())).Log1p()
-	return Where(x.Greater(hugeArgument), x.Log().Add(math.Ln2), moderate)
+	return a.function(func(x *Array) *Array {
+		t := x.Sub(1)
+		moderate := t.Add(t.Sqrt().Mul(x.Add(1).Sqrt())).Log1p()
+		return Where(x.Greater(hugeArgument), x.Log().Add(math.Ln2), moderate)
+	})
 }
 
 // ArcTanh returns the inverse hyperbolic tangents.
 func (a *Array) ArcTanh() *Array {
-	x := a.realFloats()
-	size := x.Abs()
-	return size.Mul(2).Div(size.Neg().Add(1)).Log1p().Mul(0.5).Mul(x.Sign())
+	return a.function(func(x *Array) *Array {
+		size := x.Abs()
+		return size.Mul(2).Div(size.Neg().Add(1)).Log1p().Mul(0.5).Mul(x.Sign())
+	})
 }

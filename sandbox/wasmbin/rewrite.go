@@ -56,15 +56,16 @@ func Rewrite(b []byte, r Rules) ([]byte, Module, error) {
 // last.
 type rewriter struct {
 	*scan
-	imports  uint32 // number of imports in the original module
-	refuel   uint32 // function index of the imported host function that supplies more fuel
-	newType  uint32 // index of the first function type that the rewriter adds
-	fuel     uint32 // index of the Wasm global that holds the remaining fuel
-	depth    uint32 // index of the Wasm global that holds the remaining stack budget
-	helpers  helpers
-	added    uint32            // number of imports that are appended
-	replaced map[uint32]uint32 // the new indices of the functions that take the place of imports
-	sources  *sourceMapper     // nil unless a SourceMap is being built
+	imports    uint32 // number of imports in the original module
+	refuel     uint32 // function index of the imported host function that supplies more fuel
+	newType    uint32 // index of the first function type that the rewriter adds
+	fuel       uint32 // index of the Wasm global that holds the remaining fuel
+	depth      uint32 // index of the Wasm global that holds the remaining stack budget
+	helpers    helpers
+	added      uint32            // number of imports that are appended
+	replaced   map[uint32]uint32 // the new indices of the functions that take the place of imports
+	reexported map[string]uint32 // the new indices of the functions that take the place of exports
+	sources    *sourceMapper     // nil unless a SourceMap is being built
 
 	fn         int    // index of the function being rewritten, not counting imported functions
 	depthLocal uint32 // index of the Wasm local that holds the remaining stack budget
@@ -229,9 +230,12 @@ func (w *rewriter) constant(out []byte) []byte {
 func (w *rewriter) ownExports() (out []byte, n uint32) {
 	n = w.reopen(7)
 	for i := uint32(0); i < n && w.err == nil; i++ {
-		out = appendName(out, string(w.bytes(w.u32(), "name")))
+		name := string(w.bytes(w.u32(), "name"))
+		out = appendName(out, name)
 		kind, x := Kind(w.u8()), w.u32()
-		if kind == Function {
+		if other, ok := w.reexported[name]; ok {
+			x = other
+		} else if kind == Function {
 			x = w.index(x)
 		}
 		out = appendU32(append(out, byte(kind)), x)

@@ -11,7 +11,11 @@ import (
 	"idlemesh/cli/internal/toolchain/gokernel"
 	"idlemesh/gpu/device/custom"
 	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox"
 )
+
+// exitHook is the export through which package array fails a job whose program has dropped a kernel's failure.
+const exitHook = "array_at_exit"
 
 // embedKernels adds the functions that are marked as kernels to a compiled module. A module that cannot run a kernel
 // costs only a search of its bytes. The args are the flags and files with which go build has compiled the module.
@@ -38,6 +42,9 @@ func (b *goBuild) embedKernels(ctx context.Context, module []byte, args ...strin
 	kernels, err := gokernel.Translate(listing, overlay.Replace, module)
 	if err != nil {
 		return nil, term.Usage("", "submit: %v", err)
+	}
+	if module, err = sandbox.CallAtExit(module, exitHook); err != nil {
+		return nil, term.Usage("", "submit: %s: %v", b.dir, err)
 	}
 	for _, k := range kernels {
 		module = custom.Embed(module, k.Code)

@@ -18,13 +18,22 @@ func TestMapGivesTheNativeResults(t *testing.T) {
 	m.Check(err)
 	want, err := os.ReadFile(filepath.Join(dir, "want.txt"))
 	m.Check(err)
-	module := filepath.Join(dir, "module")
+	const module = "module.wasm"
+	m.Run(local, "module", "build", filepath.Join(dir, "module"))
 	equal(t, "the report", m.MustExec(m.Command(local, "submit", module)).Stdout, string(want))
 	equal(t, "the report on wide types", m.MustExec(m.Command(local, "submit", module, "--", "types")).Stdout,
 		maps.TypesReport())
 	m.Match(m.MustExec(m.Command(local, "submit", module, "--", "fail")).Stdout,
 		`main.go:13: kernel gather: item 3\b.*index out of range`, `main.go:17: kernel endless: item 5\b`,
 		`no kernel "unmarked"; mark`, `(?m)^3$`)
+	equal(t, "the loops", m.MustExec(m.Command(local, "submit", module, "--", "loops", "0", "25")).Stdout,
+		"25 loops compared\n")
+
+	unchecked := m.Exec(m.Command(local, "submit", "--output-dir", "unchecked", module, "--", "unchecked"))
+	equal(t, "the exit code after a dropped fault", unchecked.Code, 1)
+	m.Match(unchecked.Stderr, `kernel gather: item 3\b.*index out of range`, `has not checked this error`)
+	m.Run(local, "job", "result", m.latestJob(local).ID, "--output-dir", "kept")
+	equal(t, "the format of its output", m.ReadFile("kept/table.npy")[1:6], "NUMPY")
 }
 
 // TestRenderSurvivesItsProvider moves a picture from a killed provider. The gateway checks the result.

@@ -180,6 +180,7 @@ func (c *releasedClient) useLocalCommands() {
 	c.expect("complete", "completion bash")
 	c.expect("meshctl submit", "new project")
 	c.WriteFile("hello.wasm", meshtest.Guest{Says: "hello\n"}.Wasm())
+	c.expect(c.Account(tenant), "module build hello.wasm built.wasm -o json")
 	c.expect(c.Account(tenant), "module sign hello.wasm signed.wasm -o json")
 	c.expect(c.Account(tenant), "module show signed.wasm -o json")
 	c.expect("^hello$", "submit signed.wasm")

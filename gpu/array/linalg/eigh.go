@@ -22,7 +22,10 @@ const (
 // Eigh returns the eigenvalues of a symmetric matrix in ascending order, and its orthonormal eigenvectors as columns.
 // It reads only the lower triangle of a. The sign of a vector may differ from NumPy's.
 func Eigh(a *array.Array) (values, vectors *array.Array, err error) {
-	defer named("Eigh", &err)
+	return twoResults("Eigh", eigh, a)
+}
+
+func eigh(a *array.Array) (values, vectors *array.Array, err error) {
 	if a, err = square(a); err != nil {
 		return nil, nil, err
 	}

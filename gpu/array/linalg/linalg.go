@@ -15,6 +15,7 @@ import (
 	"fmt"
 
 	"idlemesh/gpu/array"
+	"idlemesh/gpu/array/internal/routine"
 	"idlemesh/gpu/kernel"
 )
 
@@ -118,11 +119,36 @@ func requireFinite(a *array.Array) error {
 	return require(a.IsFinite(), errors.New("the matrix has a NaN or an infinity; replace those with array.Where"))
 }
 
-// named adds the name of an exported function to its error.
-func named(function string, err *error) {
-	if *err != nil {
-		*err = fmt.Errorf("linalg.%s: %w", function, *err)
+// run runs the algorithm of an exported function, and adds the function's name to its error.
+func run(name string, compute func([]*array.Array) ([]*array.Array, error), operands ...*array.Array) (
+	results []*array.Array, err error,
+) {
+	results, err = operands[0].Derive(routine.Routine[*array.Array]{Compute: compute}, operands[1:]...)
+	if err != nil {
+		return make([]*array.Array, 2), fmt.Errorf("linalg.%s: %w", name, err)
 	}
+	return results, nil
+}
+
+// solution runs a solver.
+func solution(name string, solve solver, a, b *array.Array) (*array.Array, error) {
+	results, err := run(name, func(operands []*array.Array) ([]*array.Array, error) {
+		x, err := solve(operands[0], operands[1])
+		return []*array.Array{x}, err
+	}, a, b)
+	return results[0], err
+}
+
+// A decomposer returns two factors of a matrix.
+type decomposer func(a *array.Array) (_, _ *array.Array, err error)
+
+// twoResults runs a decomposer.
+func twoResults(name string, decompose decomposer, a *array.Array) (_, _ *array.Array, err error) {
+	results, err := run(name, func(operands []*array.Array) ([]*array.Array, error) {
+		first, second, err := decompose(operands[0])
+		return []*array.Array{first, second}, err
+	}, a)
+	return results[0], results[1], err
 }
 
 // padded appends zeros to an axis, up to a multiple of some length.

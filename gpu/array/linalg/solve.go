@@ -10,7 +10,10 @@ import (
 // QR returns q with orthonormal columns and the upper triangular r with q·r = a, in the shapes of NumPy's "reduced"
 // mode. The diagonal of r is not negative, whereas NumPy's has either sign.
 func QR(a *array.Array) (q, r *array.Array, err error) {
-	defer named("QR", &err)
+	return twoResults("QR", qr, a)
+}
+
+func qr(a *array.Array) (q, r *array.Array, err error) {
 	if a, err = matrix(a); err != nil {
 		return nil, nil, err
 	}
@@ -30,7 +33,10 @@ func QR(a *array.Array) (q, r *array.Array, err error) {
 
 // Solve returns the x with a·x = b, for a square matrix a and a vector or a matrix b.
 func Solve(a, b *array.Array) (x *array.Array, err error) {
-	defer named("Solve", &err)
+	return solution("Solve", solve, a, b)
+}
+
+func solve(a, b *array.Array) (x *array.Array, err error) {
 	if a, err = square(a); err != nil {
 		return nil, err
 	}
@@ -40,7 +46,10 @@ func Solve(a, b *array.Array) (x *array.Array, err error) {
 // LeastSquares returns the x for which a·x is nearest to the vector b, or to each column of the matrix b. With fewer
 // rows than columns, it returns the shortest solution. Unlike NumPy's lstsq, it needs a matrix of full rank.
 func LeastSquares(a, b *array.Array) (x *array.Array, err error) {
-	defer named("LeastSquares", &err)
+	return solution("LeastSquares", leastSquares, a, b)
+}
+
+func leastSquares(a, b *array.Array) (x *array.Array, err error) {
 	if a, err = matrix(a); err != nil {
 		return nil, err
 	}

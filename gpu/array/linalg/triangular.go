@@ -17,7 +17,14 @@ func firstHalf(n, size int) int { return (n + size) / (2 * size) * size }
 
 // Cholesky returns the lower triangular l with l·lᵀ = a. It reads only the lower triangle of a.
 func Cholesky(a *array.Array) (l *array.Array, err error) {
-	defer named("Cholesky", &err)
+	l, _, err = twoResults("Cholesky", func(a *array.Array) (l, same *array.Array, err error) {
+		l, err = checkedCholesky(a)
+		return l, l, err
+	}, a)
+	return l, err
+}
+
+func checkedCholesky(a *array.Array) (l *array.Array, err error) {
 	if a, err = square(a); err != nil {
 		return nil, err
 	}
@@ -44,14 +51,16 @@ func cholesky(a *array.Array) *array.Array {
 
 // SolveLower returns the x with l·x = b, for a vector or a matrix b. It reads only the lower triangle of l.
 func SolveLower(l, b *array.Array) (x *array.Array, err error) {
-	defer named("SolveLower", &err)
-	return solveTriangular(0, l, b)
+	return solution("SolveLower", triangularSolver(0), l, b)
 }
 
 // SolveUpper returns the x with u·x = b, for a vector or a matrix b. It reads only the upper triangle of u.
 func SolveUpper(u, b *array.Array) (x *array.Array, err error) {
-	defer named("SolveUpper", &err)
-	return solveTriangular(kernel.Upper, u, b)
+	return solution("SolveUpper", triangularSolver(kernel.Upper), u, b)
+}
+
+func triangularSolver(flags uint16) solver {
+	return func(a, b *array.Array) (*array.Array, error) { return solveTriangular(flags, a, b) }
 }
 
 func solveTriangular(flags uint16, a, b *array.Array) (*array.Array, error) {

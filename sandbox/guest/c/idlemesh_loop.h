@@ -13,7 +13,7 @@ typedef struct mesh__recorded {
 typedef struct {
   mesh__recorded *last;
   uint32_t length;
-  int has_failed;
+  int has_failed, has_run;
 } mesh_loop;
 
 // mesh__add_command adds an empty command with room for some arguments. It returns NULL on failure.
@@ -80,9 +80,14 @@ static inline int mesh__launch(const mesh_loop *loop, uint32_t times) {
   return status;
 }
 
-// mesh_repeat runs the step a number of times, waits for its kernels, and empties the loop. 0 is success.
+// mesh_repeat runs the step a number of times, waits for its kernels, and empties the loop. 0 is success. It fails if
+// nothing has been recorded since its last call.
 static inline int mesh_repeat(mesh_loop *loop, uint32_t times) {
   int status = loop->has_failed;
+  if (!status && loop->has_run && loop->length == 0) {
+    return mesh__fail("the last mesh_repeat has emptied the loop; record the step again before each mesh_repeat");
+  }
+  int has_run = loop->has_run || loop->length > 0;
   if (!status && loop->length > 0) status = mesh__launch(loop, times);
   while (loop->last) {
     mesh__recorded *r = loop->last;
@@ -90,6 +95,6 @@ static inline int mesh_repeat(mesh_loop *loop, uint32_t times) {
     if (r->buffer) mesh_free(r->buffer);
     free(r);
   }
-  *loop = (mesh_loop){0};
+  *loop = (mesh_loop){.has_run = has_run};
   return status;
 }

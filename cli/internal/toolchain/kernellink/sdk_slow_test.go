@@ -181,3 +181,15 @@ func compareWithGo(t *testing.T, output *file, numbers []float32) {
 		}
 	}
 }
+
+// Slow: It runs the compiler of C.
+func TestRecordedLoopsOfCEqualPlainOnes(t *testing.T) {
+	module, err := load(t, "testdata/loops")
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := runWithFiles(t, module, map[string][]byte{"seeds": []byte("0 100")})["stdout"].String()
+	if !regexp.MustCompile(`^100 loops compared, of which [1-4]?[0-9] fail\n$`).MatchString(out) {
+		t.Error(out)
+	}
+}

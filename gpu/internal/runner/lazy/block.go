@@ -19,10 +19,11 @@ type block struct {
 	targets []*value  // those of kept that have elements
 }
 
-// repeatBlock runs up to so many blocks of steps, and at least one. It returns the state after them, their kept
-// tensors, and their number of steps.
-func (g *Graph) repeatBlock(p *template, size, blocks int, start []*Tensor) (state, kept []*Tensor, done int) {
-	b := &block{template: p, size: size, indices: g.Empty(kernel.I32, size), all: g.Arange(size * blocks)}
+// repeatBlock runs up to so many blocks of steps from the first on, and at least one. It returns the state after them,
+// their kept tensors, and the number of the next step.
+func (g *Graph) repeatBlock(p *template, first, size, blocks int, start []*Tensor) (state, kept []*Tensor, next int) {
+	b := &block{template: p, size: size, indices: g.Empty(kernel.I32, size)}
+	b.all = g.Arange(size * blocks).add(g.Integer(kernel.I32, int64(first)))
 	for _, t := range start {
 		b.state = append(b.state, g.Empty(t.dtype, t.shape...))
 	}
@@ -58,7 +59,7 @@ func (g *Graph) repeatBlock(p *template, size, blocks int, start []*Tensor) (sta
 	for _, t := range b.kept {
 		kept = append(kept, t.Range(0, 0, size*blocks))
 	}
-	return b.state, kept, size * blocks
+	return b.state, kept, first + size*blocks
 }
 
 // runBlocks runs the first block, and has the host repeat it if that is possible. It returns the number of blocks.

@@ -77,7 +77,8 @@ func (g *Graph) repeat(dtype kernel.DType, op *operation, shape []int) *Tensor {
 	return t
 }
 
-func (t *Tensor) isConstant() bool { return t.kind == constant }
+// IsConstant reports whether t repeats one number, and so takes no memory.
+func (t *Tensor) IsConstant() bool { return t.kind == constant }
 
 // elementwiseIn fills the zero Tensor t with an elementwise operation on broadcast inputs, and adds it to the graph.
 func (g *Graph) elementwiseIn(t *Tensor, dtype kernel.DType, op *operation, inputs ...*Tensor) *Tensor {
@@ -106,7 +107,7 @@ func (t *Tensor) Cast(dtype kernel.DType) *Tensor {
 	switch {
 	case dtype == t.dtype:
 		return t
-	case t.isConstant():
+	case t.IsConstant():
 		if known := t.cast.Load(); known != nil && known.dtype == dtype {
 			return known
 		}

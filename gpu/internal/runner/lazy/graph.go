@@ -40,9 +40,6 @@ const (
 
 // A Graph holds the tensors of one device.
 type Graph struct {
-	// Steps is where a caller may count the steps that it is tracing.
-	Steps atomic.Int32
-
 	mu      sync.Mutex
 	device  machine.Device
 	machine *machine.Machine
@@ -157,6 +154,9 @@ func (t *Tensor) DType() kernel.DType { return t.dtype }
 // Len returns the number of elements.
 func (t *Tensor) Len() int { return t.len }
 
+// IsTraced reports whether t depends on a placeholder.
+func (t *Tensor) IsTraced() bool { return t.isTraced }
+
 // locked calls do with exclusive use of the machine.
 func (g *Graph) locked(do func()) {
 	g.mu.Lock()
@@ -194,10 +194,10 @@ func (g *Graph) add(t *Tensor, work int, inputs []*Tensor) *Tensor {
 	}
 	t.inputs = append(t.room[:0], inputs...)
 	for _, input := range inputs {
-		if input.isTraced {
-			t.isTraced = true
-			return t
-		}
+		t.isTraced = t.isTraced || input.isTraced
+	}
+	if t.isTraced {
+		return t
 	}
 	g.mu.Lock()
 	g.enqueue(t)
@@ -326,6 +326,9 @@ func (g *Graph) evaluate(n *node) {
 		}
 		g.setValue(n, n.compute(g, in))
 		g.operands = in
+		if !n.isNeeded() { // This launch has run only for its faults.
+			g.machine.Release(n.value.memory)
+		}
 	}
 	g.machine.Collect(mark)
 }

@@ -83,7 +83,9 @@ func (g *Graph) LaunchWithCells(
 		return g.add(t, max(t.len, c.Work), inputs)
 	}
 	like := func() *Tensor { return g.newTensor(general, cells.dtype, cells.shape) }
-	private := named(like(), func(g *Graph, in []*value) *value { return g.writable(in[0]) }, cells)
+	private := like()
+	private.isTraced = slices.ContainsFunc(tensors, (*Tensor).IsTraced) // Each step then needs its own copy.
+	named(private, func(g *Graph, in []*value) *value { return g.writable(in[0]) }, cells)
 	rows = g.newLaunch(c, dtype, shape)
 	rows = named(rows, rows.compute, slices.Concat([]*Tensor{private}, tensors)...)
 	return rows, named(like(), func(_ *Graph, in []*value) *value { return in[0] }, private, rows)
@@ -166,6 +168,15 @@ func (g *Graph) repeatList(cmds []kernel.Command, requests []Request, times int)
 		g.failures = append(g.failures, failure{r.number, g.count, r.origin.Locate(err)})
 	}
 	return nil
+}
+
+// Settle runs the pending launches, so that their faults reach their origins.
+func (g *Graph) Settle() {
+	g.locked(func() {
+		if g.count > g.settled {
+			g.run()
+		}
+	})
 }
 
 // Err waits for the launches on which t depends, and returns the fault of an item in one of them.

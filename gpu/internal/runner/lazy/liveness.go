@@ -163,7 +163,10 @@ func (g *Graph) collect() {
 	}
 }
 
-func (n *node) isNeeded() bool { return !n.unreachable || n.readers > 0 }
+// isNeeded reports whether the node has a use. A launch runs even if its result has none, because it may fault.
+func (n *node) isNeeded() bool {
+	return !n.unreachable || n.readers > 0 || n.kind == launched && n.value == nil
+}
 
 // sweep forgets the unreachable results of earlier runs. A result that still has a pending reader is freed once that
 // reader has run.

@@ -18,8 +18,8 @@ const (
 	maxBlockNodes = 512
 )
 
-var errTraced = errors.New("the array depends on the state of a Scan, so it has no elements; a step can neither read " +
-	"an array nor let a shape depend on one, and must return what is needed later")
+var errTraced = errors.New("the array comes from a recorded step of Scan, so it has no elements; a step must return " +
+	"what is needed later")
 
 // Placeholder returns a tensor that stands for a value in a step. The tensors that depend on it are traced: they keep
 // their operations, and are never computed themselves.
@@ -36,6 +36,8 @@ type Step struct {
 	State []*Tensor
 	// Next has the shapes and types of State. Kept holds what is collected from every step.
 	Next, Kept []*Tensor
+	// Launches holds the traced results of Launch in their order. They run even if no other tensor reads them.
+	Launches []*Tensor
 }
 
 // A template is a Step whose traced tensors are numbered so that each follows its inputs.
@@ -51,7 +53,7 @@ func newTemplate(s *Step) *template {
 	for i, t := range p.order {
 		p.numberOf[t] = i
 	}
-	for _, t := range slices.Concat(s.Next, s.Kept) {
+	for _, t := range slices.Concat(s.Launches, s.Next, s.Kept) {
 		p.visit(t)
 	}
 	return p
@@ -66,7 +68,7 @@ func (p *template) visit(t *Tensor) {
 		return
 	}
 	if len(t.inputs) == 0 {
-		abort.Errorf("a step uses an array of another Scan's step; write the inner loop with for")
+		abort.Errorf("a step uses an array of another Scan's step, which has no elements outside that")
 	}
 	for _, input := range t.inputs {
 		p.visit(input)
@@ -94,26 +96,26 @@ func (p *template) instantiate(add func(*Tensor, []*Tensor), index *Tensor, stat
 	return resolve(p.Next), resolve(p.Kept)
 }
 
-// Scan runs a step a number of times. It returns the last state, and each kept tensor of all steps along a new first
-// axis. No tensor of the state may be empty.
-func (g *Graph) Scan(s *Step, steps int, state []*Tensor) (final, kept []*Tensor) {
+// Scan runs the steps whose numbers go from first up to end. It returns the last state, and each kept tensor of those
+// steps along a new first axis. No tensor of the state may be empty.
+func (g *Graph) Scan(s *Step, first, end int, state []*Tensor) (final, kept []*Tensor) {
 	p, parts := newTemplate(s), make([][]*Tensor, len(s.Kept))
 	for i, t := range s.Kept {
 		parts[i] = append(parts[i], g.Zeros(t.dtype, slices.Concat([]int{0}, t.shape)...))
 	}
 	// A multiple of four steps has whole words of every type.
-	done, size := 0, min(max(maxBlockNodes/len(p.order), wordBytes), maxBlockSteps)/wordBytes*wordBytes
-	if steps >= 2*size && !slices.ContainsFunc(state, func(t *Tensor) bool { return t.isTraced }) {
+	size := min(max(maxBlockNodes/len(p.order), wordBytes), maxBlockSteps) / wordBytes * wordBytes
+	if end-first >= 2*size {
 		var blocks []*Tensor
-		state, blocks, done = g.repeatBlock(p, size, steps/size, state)
+		state, blocks, first = g.repeatBlock(p, first, size, (end-first)/size, state)
 		for i, block := range blocks {
 			parts[i] = append(parts[i], block)
 		}
 	}
 	add := func(t *Tensor, inputs []*Tensor) { g.add(t, t.len, inputs) }
-	for ; done < steps; done++ {
+	for number := first; number < end; number++ {
 		var results []*Tensor
-		state, results = p.instantiate(add, g.Integer(kernel.I32, int64(done)), state)
+		state, results = p.instantiate(add, g.Integer(kernel.I32, int64(number)), state)
 		for i, t := range results {
 			parts[i] = append(parts[i], t.Reshape(slices.Concat([]int{1}, t.shape)...))
 		}

@@ -65,7 +65,7 @@ func (t *Tensor) Write(start int, data []byte) {
 
 // Eval submits all that Read needs. It waits for the device only to learn whether the items of a launch have faulted.
 func (t *Tensor) Eval() {
-	if t.isConstant() {
+	if t.IsConstant() {
 		return
 	}
 	if t.isTraced {
@@ -99,7 +99,7 @@ func (t *Tensor) Eval() {
 
 // Read fills dst with the bytes of the elements from the given one on, in row-major order.
 func (t *Tensor) Read(start int, dst []byte) {
-	if t.isConstant() {
+	if t.IsConstant() {
 		size := t.dtype.ElementSize()
 		for i := range dst {
 			dst[i] = byte(t.op.bits >> (i & (size - 1) * 8))

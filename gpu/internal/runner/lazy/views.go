@@ -12,7 +12,7 @@ type Stride struct{ Start, Count, Step int }
 
 // view adds a node that rearranges t, as a rule without a copy.
 func (t *Tensor) view(shape []int, f computeFunc) *Tensor {
-	if t.isConstant() {
+	if t.IsConstant() {
 		return t.graph.repeat(t.dtype, t.op, shape)
 	}
 	v := t.graph.newTensor(view, t.dtype, shape)

@@ -30,6 +30,17 @@ func main() {
 		fmt.Print(maps.TypesReport())
 		return
 	}
+	if os.Args[1] == "loops" {
+		compareLoops(os.Args[2], os.Args[3])
+		return
+	}
+	if os.Args[1] == "unchecked" {
+		table := array.FromSlice([]int32{1, 2, 3})
+		array.Map(gather, 0, table)
+		fmt.Println(table.Save("/out/table.npy"))
+		array.Map(gather, array.Iota(4), table)
+		return
+	}
 	fmt.Println(array.Map(gather, array.Iota(9), []int32{1, 2, 3}))
 	fmt.Println(array.Map(endless, array.Iota(9)))
 	fmt.Println(array.Map(unmarked, 1))
