@@ -14,6 +14,8 @@ type FloatSums[T float32 | float64] struct{ limbs Sums }
 
 // A sum is a long integer in units of the least float. Each of its limbs stands for digitBits of that, and has room for
 // the carries of maxTerms terms. The limbs follow three counters.
+//
+// The same word of all cells lies together. Terms of similar size use few limbs, which then fit in a cache.
 const (
 	digitBits = 24
 	digitMask = 1<<digitBits - 1
@@ -50,29 +52,37 @@ func (s FloatSums[T]) Len() int { return s.limbs.Len() / formatOf[T]().words }
 // Add adds value to a cell.
 func (s FloatSums[T]) Add(cell int, value T) {
 	f := formatOf[T]()
-	if uint(cell) >= uint(s.limbs.Len()) { // The product cannot wrap after this, and Add checks it.
+	cells := uint32(s.limbs.Len()) / uint32(f.words)
+	if uint(cell) >= uint(cells) {
 		panic("index out of range")
 	}
-	first, magnitude, sign := cell*f.words, magnitudeOf(value), int64(1)
+	// Neighbouring items run together, so all take the same steps, and an infinity only has other words and terms.
+	magnitude := magnitudeOf(value)
+	exponent := uint32(magnitude >> f.fractionBits)
+	position := max(exponent, 1) - 1
+	significand := magnitude - uint64(position)<<f.fractionBits
+	word, shift := firstLimb+position/digitBits, position%digitBits
+	low := int32(uint32(significand) << shift & digitMask)
+	rest := significand >> (digitBits - shift)
+	high := int32(rest & digitMask)
+	if isFloat32[T]() {
+		high = int32(uint32(significand) >> (digitBits - shift))
+	}
+	var sign int32 // has all bits set for a negative value
 	if value < 0 {
 		sign = -1
 	}
-	exponent := uint32(magnitude >> f.fractionBits)
+	low, high = (low^sign)-sign, (high^sign)-sign
 	if exponent == f.maxExponent { // A NaN counts as both infinities.
-		s.limbs.Add(first+plusInfinityCounter, countIf(!(value < 0)))
-		s.limbs.Add(first+minusInfinityCounter, countIf(!(value > 0)))
-		return
+		word, low, high = plusInfinityCounter, sign+1, countIf(!(value > 0))
 	}
-	position := max(exponent, 1) - 1
-	significand := magnitude - uint64(position)<<f.fractionBits
-	limb, shift := first+firstLimb+int(position/digitBits), position%digitBits
-	s.limbs.Add(first+termCounter, 1)
-	s.limbs.Add(limb, sign*int64(significand<<shift&digitMask))
-	significand >>= digitBits - shift
-	s.limbs.Add(limb+1, sign*int64(significand&digitMask))
-	if !isFloat32[T]() {
-		s.limbs.Add(limb+2, sign*int64(significand>>digitBits&digitMask))
-		s.limbs.Add(limb+3, sign*int64(significand>>(2*digitBits)))
+	first := word*cells + uint32(cell)
+	s.limbs.Add(cell, 1)
+	s.limbs.Add(int(first), int64(low))
+	s.limbs.Add(int(first+cells), int64(high))
+	if !isFloat32[T]() { // What an infinity adds to the limbs does not matter.
+		s.limbs.Add(int(first+2*cells), int64((int32(rest>>digitBits&digitMask)^sign)-sign))
+		s.limbs.Add(int(first+3*cells), int64((int32(rest>>(2*digitBits))^sign)-sign))
 	}
 }
 
@@ -84,11 +94,11 @@ func magnitudeOf[T float32 | float64](x T) uint64 {
 	return math.Float64bits(float64(x)) &^ (1 << 63)
 }
 
-func countIf(holds bool) int64 {
+func countIf(holds bool) (n int32) {
 	if holds {
-		return 1
+		n = 1
 	}
-	return 0
+	return n
 }
 
 // Array implements [Accumulator].
@@ -112,23 +122,26 @@ func roundToFloat64(cell int32, words []int64) float64 { return roundSum[float64
 // roundSum returns the float that is nearest to a cell's sum.
 func roundSum[T float32 | float64](cell int32, words []int64) T {
 	f := formatOf[T]()
-	sum := words[int(cell)*f.words:][:f.words]
-	switch isAbove, isBelow := sum[plusInfinityCounter] != 0, sum[minusInfinityCounter] != 0; {
-	case isAbove && isBelow || uint64(sum[termCounter]) >= maxTerms:
+	cells := int32(len(words) / f.words)
+	sum := func(word int32) int64 { return words[word*cells+cell] }
+	limb := func(i int32) int64 { return sum(firstLimb + i) }
+	limbs := int32(f.words - firstLimb)
+	switch isAbove, isBelow := sum(plusInfinityCounter) != 0, sum(minusInfinityCounter) != 0; {
+	case isAbove && isBelow || uint64(sum(termCounter)) >= maxTerms:
 		return T(math.NaN())
 	case isAbove:
 		return T(math.Inf(1))
 	case isBelow:
 		return T(math.Inf(-1))
-	case sum[termCounter] == 0:
+	case sum(termCounter) == 0:
 		return 0
 	}
 	var carry int64
-	for _, limb := range sum[firstLimb:] {
-		carry = (carry + limb) >> digitBits
+	for i := range limbs {
+		carry = (carry + limb(i)) >> digitBits
 	}
 	sign := carry>>63 | 1
-	significand, exponent := leadingBits(sum[firstLimb:], sign)
+	significand, exponent := leadingBits(limb, limbs, sign)
 	exponent -= int32(f.maxExponent/2 + f.fractionBits - 1)
 	// Neither product rounds, unless the second overflows. One power of two might be out of range.
 	return T(sign*significand) * powerOfTwo[T](exponent/2) * powerOfTwo[T](exponent-exponent/2)
@@ -136,7 +149,7 @@ func roundSum[T float32 | float64](cell int32, words []int64) T {
 
 // leadingBits returns the first 63 bits of the magnitude of a sum with some sign, and the position of the last of them.
 // That bit is also set if any later one is, which is all that rounding needs to know.
-func leadingBits(limbs []int64, sign int64) (significand int64, exponent int32) {
+func leadingBits(limb func(int32) int64, limbs int32, sign int64) (significand int64, exponent int32) {
 	const (
 		extraDigits = 2 // take the last carry
 		halfBits    = 2 * digitBits
@@ -144,9 +157,9 @@ func leadingBits(limbs []int64, sign int64) (significand int64, exponent int32) 
 	// The window holds the last four digits, and rest those before. Top is the window at the last digit that is not 0.
 	var high, low, rest, topHigh, topLow, topRest uint64
 	var carry int64
-	for i := range int32(len(limbs)) + extraDigits {
-		if i < int32(len(limbs)) {
-			carry += sign * limbs[i]
+	for i := range limbs + extraDigits {
+		if i < limbs {
+			carry += sign * limb(i)
 		}
 		digit := uint64(carry & digitMask)
 		carry >>= digitBits
@@ -158,7 +171,7 @@ func leadingBits(limbs []int64, sign int64) (significand int64, exponent int32) 
 	}
 	taken := uint32(bits.LeadingZeros64(topHigh|1<<digitBits)) - 1 // of topLow's bits
 	topRest |= topLow & (1<<(halfBits-taken) - 1)
-	return int64(topHigh<<taken|topLow>>(halfBits-taken)) | countIf(topRest != 0), exponent + int32(halfBits-taken)
+	return int64(topHigh<<taken|topLow>>(halfBits-taken)) | int64(countIf(topRest != 0)), exponent + int32(halfBits-taken)
 }
 
 func powerOfTwo[T float32 | float64](exponent int32) T {

@@ -16,6 +16,7 @@ func CallAtExit(b []byte, export string, r Rules) ([]byte, error) {
 		return nil, err
 	}
 	w := newRewriter(&s)
+	w.added = 0
 	hook, ok := w.exportedFunction(export)
 	if !ok {
 		return b, nil

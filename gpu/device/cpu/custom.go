@@ -86,6 +86,7 @@ func (b *Backend) runOwn(o *call, cmds []kernel.Command) int {
 	report, code := operand.Report(bytesOf(c.Report)), c.TakeArguments(bytesOf(c.Code))
 	cells := unsafe.Slice((*int64)(unsafe.Pointer(unsafe.SliceData(bytesOf(c.Cells)))), c.Cells.Size/8)
 	c.whole = ir.Batch{Uniforms: c.Uniforms, Rows: bytesOf(c.Rows), Inputs: c.whole.Inputs[:0], Cells: cells}
+	c.whole.LastItem = c.First + c.Items - 1
 	for _, input := range c.Inputs {
 		c.whole.Inputs = append(c.whole.Inputs, bytesOf(input))
 	}

@@ -1,5 +1,5 @@
 // This part of idlemesh.h adds floats exactly, so that a sum does not depend on the order of the items. It has the
-// layout and the bits of FloatSums[float32] in Go's package array.
+// bits of FloatSums[float32] in Go's package array.
 
 // MESH_FLOAT_SUM is the number of a mesh_cells' sums that hold one sum of floats.
 enum { MESH_FLOAT_SUM = 15 };

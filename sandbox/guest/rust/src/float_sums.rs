@@ -1,4 +1,4 @@
-//! Exact sums of floats, which have the layout and the bits of `FloatSums[float32]` in Go's package array.
+//! Exact sums of floats, which have the bits of `FloatSums[float32]` in Go's package array.
 //!
 //! A sum is a long integer in units of the least float. Each of its limbs stands for one digit of that, and has room for
 //! the carries of `MAX_TERMS` terms. The limbs follow three counters.

@@ -54,9 +54,8 @@ func (b *Builder) TypeOf(r Reg) Type { return b.program.TypeOf(r) }
 
 // NewVariable returns a register that is not assigned yet.
 func (b *Builder) NewVariable(t Type) Reg {
-	b.program.Registers = append(b.program.Registers, Register{Type: t})
 	b.facts = append(b.facts, facts{})
-	return Reg(len(b.facts) - 1)
+	return b.program.NewRegister(Register{Type: t})
 }
 
 // Const returns a constant with the low bits of a value.
@@ -285,7 +284,7 @@ func (b *Builder) Retract(position int) { b.program.Code[position] = Instr{} }
 // Finish completes the program, whose code must end with a Return.
 func (b *Builder) Finish() {
 	b.Assemble()
-	b.program.canonicalizeNaNs()
+	b.program.canonicalizeNaNs(false)
 }
 
 // Assemble is like Finish, for code that already makes its NaNs canonical.

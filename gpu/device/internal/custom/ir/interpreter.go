@@ -5,11 +5,13 @@ import "encoding/binary"
 // A Batch is a range of a command's items, with the memory that they use.
 type Batch struct {
 	First, Items uint32
-	Uniforms     []uint64
-	Rows         []byte // receives the results: Uniforms[RowSize] bytes for each item, from item First on
-	Inputs       [][]byte
-	Cells        []int64 // No other batch may use these at the same time.
-	Report       *Report
+	// LastItem is the last item of the whole command, which makes checks of its numbers needless. It may be zero.
+	LastItem uint32
+	Uniforms []uint64
+	Rows     []byte // receives the results: Uniforms[RowSize] bytes for each item, from item First on
+	Inputs   [][]byte
+	Cells    []int64 // No other batch may use these at the same time.
+	Report   *Report
 	// Stop ends the batch early when it is closed. The results are then undefined. It may be nil.
 	Stop <-chan struct{}
 }

@@ -15,7 +15,10 @@
 //   - Fuel counts the instructions of an item, and bounds its loops.
 package ir
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // A Type is the type of a register. Its value is its code in Wasm.
 type Type uint8
@@ -204,6 +207,19 @@ type Program struct {
 type Site struct {
 	Offset int32 // in the module
 	Caller int32 // the index of the call's site, or -1
+}
+
+// Clone returns a copy of p whose code and registers a pass may change.
+func (p *Program) Clone() *Program {
+	q := *p
+	q.Code, q.Registers = slices.Clone(p.Code), slices.Clone(p.Registers)
+	return &q
+}
+
+// NewRegister adds a register to a program that is being made.
+func (p *Program) NewRegister(r Register) Reg {
+	p.Registers = append(p.Registers, r)
+	return Reg(len(p.Registers) - 1)
 }
 
 // TypeOf returns the type of a register.

@@ -81,17 +81,19 @@ func (k *Kernel) NewRunner() Runner {
 	return &compiledRunner{kernel: k}
 }
 
+// lastItemOf returns the last item of a batch, or that of its command.
 func lastItemOf(b *ir.Batch) uint32 {
-	if uint64(b.First)+uint64(b.Items) > smallItem {
-		return math.MaxUint32
-	}
-	return smallItem
+	return max(b.LastItem, uint32(min(uint64(b.First)+uint64(max(b.Items, 1))-1, math.MaxUint32)))
 }
 
 // serves reports whether v may run a batch.
 func (v *variant) serves(b *ir.Batch) bool {
+	return lastItemOf(b) <= v.launch.LastItem && v.hasUniformsOf(b)
+}
+
+func (v *variant) hasUniformsOf(b *ir.Batch) bool {
 	differs := func(index uint32) bool { return b.Uniforms[index] != v.launch.Uniforms[index] }
-	return lastItemOf(b) <= v.launch.LastItem && !slices.ContainsFunc(v.launch.Known, differs)
+	return !slices.ContainsFunc(v.launch.Known, differs)
 }
 
 // variantFor returns a variant that may run a batch, and compiles one if there is none.
@@ -122,7 +124,21 @@ func (k *Kernel) launchFor(b *ir.Batch) specialize.Launch {
 		})
 	}
 	known = append(known, ir.RowSize) // Vector code needs it.
-	return specialize.Launch{Known: known, Uniforms: slices.Clone(b.Uniforms), LastItem: lastItemOf(b)}
+	return specialize.Launch{Known: known, Uniforms: slices.Clone(b.Uniforms), LastItem: k.itemBound(b)}
+}
+
+// itemBound returns the last item that a new variant serves. That is exact unless it has grown before, because it then
+// decides most checks of an element's bounds.
+func (k *Kernel) itemBound(b *ir.Batch) uint32 {
+	hasGrown := slices.ContainsFunc(k.variants, func(v *variant) bool { return v.hasUniformsOf(b) })
+	switch last := lastItemOf(b); {
+	case last > smallItem:
+		return math.MaxUint32
+	case hasGrown || len(k.variants) >= exactVariants:
+		return smallItem
+	default:
+		return last
+	}
 }
 
 func (k *Kernel) compile(launch specialize.Launch) *variant {
@@ -135,10 +151,7 @@ func (k *Kernel) compile(launch specialize.Launch) *variant {
 	if launch.Known == nil {
 		return v
 	}
-	if specialize.ConvertsToIndex(p) {
-		launch.MayGiveUp = true
-		p = cmp.Or(specialize.Program(k.Program, launch), p)
-	}
+	p = cmp.Or(specialize.Tentative(p, launch), p)
 	if vectors := spmd.Vectorize(p, Lanes, uint32(launch.Uniforms[ir.RowSize])); vectors != nil {
 		v.vector, v.addsToSums = k.load(generateVectors(vectors)), vectors.AddsToSums
 	}

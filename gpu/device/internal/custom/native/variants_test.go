@@ -95,6 +95,7 @@ func TestVariantsHaveTheInterpretersResults(t *testing.T) {
 		"wild":        func(seed uint64) trial.Case { return trial.GenerateLaunch(seed, true) },
 		"expressions": trial.Expressions,
 		"indices":     trial.Indices,
+		"structs":     trial.Structs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

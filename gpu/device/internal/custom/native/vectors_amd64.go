@@ -42,7 +42,6 @@ const (
 	vexPermute64     vexOp = 0x010300
 	vexShuffle       vexOp = 0x0001c6
 	vexUnpackLow     vexOp = 0x000114 // The next opcode takes the high halves.
-	vexBroadcastQuad vexOp = 0x01021a
 	vexInsertHalf    vexOp = 0x010318
 	vexExtractHalf   vexOp = 0x010319
 	vexBroadcastByte vexOp = 0x010278
@@ -144,9 +143,7 @@ func packed(t ir.Type) vexOp {
 }
 
 func broadcastOf(size int) vexOp {
-	return [...]vexOp{
-		1: vexBroadcastByte, 2: vexBroadcastHalf, 4: vexBroadcast32, 8: vexBroadcast64, spmd.QuadSize: vexBroadcastQuad,
-	}[size]
+	return [...]vexOp{1: vexBroadcastByte, 2: vexBroadcastHalf, 4: vexBroadcast32, 8: vexBroadcast64}[size]
 }
 
 // computeVector leaves the result of an instruction in dst, which may be xmmA or the register of an operand.
@@ -163,8 +160,13 @@ func (g *generator) computeVector(in *ir.Instr, dst register) {
 	case spmd.LoadVector:
 		op := [...]vexOp{1: vexExtendBytes, 2: vexExtendHalves, 4: vexPacked + vexLoad, 8: vexPacked + vexLoad}[in.Size]
 		g.long(op, dst, 0, g.address(in))
-	case spmd.LoadLane, spmd.LoadQuad:
+	case spmd.LoadLane:
 		g.loadLane(in, dst)
+	case spmd.LoadQuad:
+		g.loadQuad(in, dst)
+	case spmd.Shuffle:
+		g.long(vexShuffle, dst, g.readVector(in.A, xmmA), g.locate(in.B))
+		g.bytes(byte(in.Imm))
 	case spmd.Zip:
 		g.long(vexUnpackLow+vexOp(in.Lane), dst, g.readVector(in.A, xmmA), g.locate(in.B))
 	case spmd.Compare:
@@ -241,6 +243,15 @@ func (g *generator) loadLane(in *ir.Instr, dst register) {
 	g.long(vexBlendWords, dst, g.readVector(in.B, xmmA), inRegister(xmmB))
 	words := max(in.Size/4, 1)
 	g.bytes((1<<words - 1) << (words * in.Lane))
+}
+
+func (g *generator) loadQuad(in *ir.Instr, dst register) {
+	if in.B == 0 {
+		g.vex(vexPacked+vexLoad, false, dst, 0, g.address(in))
+		return
+	}
+	g.long(vexInsertHalf, dst, g.readVector(in.B, xmmA), g.address(in))
+	g.bytes(in.Lane)
 }
 
 func (g *generator) compareLanes(c ir.Cond, dst register) {

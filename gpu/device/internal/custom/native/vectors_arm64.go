@@ -55,6 +55,7 @@ const (
 	neonShiftRightImm opcode = 0x4f000400
 	neonSplat         opcode = 0x4e000c00
 	neonSplatLane     opcode = 0x4e000400
+	neonInsertLane    opcode = 0x6e040400
 	neonLoadLane      opcode = 0x0d400000
 
 	// These read or write the lower half of a vector, or with neonUpper its upper half.
@@ -145,6 +146,8 @@ func (g *generator) computeVector(in *ir.Instr, dst register) register {
 		g.loadVector(in, dst)
 	case spmd.Zip:
 		g.op([...]opcode{neonZipLow, neonZipHigh}[in.Lane], dst, g.readVector(in.A, spareA), g.readVector(in.B, spareB))
+	case spmd.Shuffle:
+		return g.shuffleLanes(in)
 	case spmd.LoadLane:
 		g.loadLane(in, dst)
 	case spmd.Compare:
@@ -219,6 +222,16 @@ func (g *generator) loadLane(in *ir.Instr, dst register) {
 	firstByte := opcode(in.Lane) * opcode(g.program.TypeOf(in.Dst).Bits()/8)
 	size := [...]opcode{0, 0x4000, 0x8000, 0x8400}[bits.TrailingZeros8(in.Size)]
 	g.op(neonLoadLane|size|firstByte>>3*neonUpper|firstByte&7<<10, dst, baseReg, 0)
+}
+
+// shuffleLanes copies one lane after the other. It returns a spare register, because the result's may be an operand's.
+func (g *generator) shuffleLanes(in *ir.Instr) register {
+	sources := [...]register{g.readVector(in.A, spareB), g.readVector(in.B, spareC)}
+	for lane := range uint32(Lanes) {
+		from := in.Imm >> (2 * lane) & 3
+		g.op(neonInsertLane|opcode(lane<<19|from<<13), spareA, sources[lane/2], 0)
+	}
+	return spareA
 }
 
 // blendLanes chooses among three instructions, each of which overwrites another of its operands.

@@ -78,6 +78,11 @@ func (s *pass) decide(c ir.Cond) (_ ir.Cond, isPossible bool) {
 	if s.TypeOf(c.X).IsFloat() {
 		return s.decideFloats(c)
 	}
+	if zero := s.Const(s.TypeOf(c.X), 0); c.Test == ir.AtMost && c.X == zero {
+		c.Y = s.signOf(c.Y, maxSignDepth)
+	} else if c.Test == ir.Less && c.Y == zero {
+		c.X = s.signOf(c.X, maxSignDepth)
+	}
 	x, y := s.spanOf(c.X), s.spanOf(c.Y)
 	isImpossible := func(outcome bool) bool {
 		x, y := given(c.Test, outcome, x, y)
@@ -92,6 +97,25 @@ func (s *pass) decide(c ir.Cond) (_ ir.Cond, isPossible bool) {
 		c.X, c.Y = s.narrow(c.X), s.narrow(c.Y)
 	}
 	return c, true
+}
+
+// maxSignDepth bounds the search of signOf.
+const maxSignDepth = 6
+
+// signOf returns a register that is negative just if r is. Programs test several bounds at once by the sign of their
+// Or, to which a value that is never negative adds nothing.
+func (s *pass) signOf(r ir.Reg, depth int) ir.Reg {
+	in := s.Definition(r)
+	if in.Op != ir.Or || depth == 0 {
+		return r
+	}
+	switch x, y := s.signOf(in.A, depth-1), s.signOf(in.B, depth-1); {
+	case s.spanOf(x).low >= 0:
+		return y
+	case s.spanOf(y).low >= 0:
+		return x
+	}
+	return r
 }
 
 // assume notes that c holds on the current path.
@@ -117,12 +141,27 @@ func (s *pass) compute(t ir.Type, in ir.Instr) ir.Reg {
 		return s.computeWithin(t, in, span{0, int64(s.launch.LastItem)})
 	case in.Op == ir.Select:
 		return s.choose(t, in)
+	case in.Op == ir.Bitcast && s.Definition(in.A).Op == ir.Bitcast:
+		return s.Definition(in.A).A
+	case in.Op == ir.Div && t.IsFloat():
+		return s.divide(t, in)
 	case in.A == 0 || s.TypeOf(in.A).IsFloat() || in.Op == ir.Bitcast:
 		return s.Compute(t, in)
 	case in.Op == ir.Convert || in.Op == ir.ExtendU:
 		return s.convert(t, in)
 	}
 	return s.arithmetic(t, in)
+}
+
+// divide emits a division of floats. That by a power of two is a product with its reciprocal, if the type has that.
+func (s *pass) divide(t ir.Type, in ir.Instr) ir.Reg {
+	bits, isConst := s.ConstValue(in.B)
+	divisor := t.Float(bits)
+	reciprocal := t.Round(1 / divisor)
+	if fraction, _ := math.Frexp(divisor); isConst && math.Abs(fraction) == 0.5 && t.Float(reciprocal)*divisor == 1 {
+		return s.With(ir.Mul, in.A, reciprocal)
+	}
+	return s.Compute(t, in)
 }
 
 // computeWithin emits an instruction whose result is known to lie in a span.
@@ -184,6 +223,9 @@ func (s *pass) arithmetic(t ir.Type, in ir.Instr) ir.Reg {
 	}
 	if in.Op == ir.Or && (s.fitsBelow(y, in.A) || s.fitsBelow(x, in.B)) { // Compilers write such sums that way.
 		in.Op = ir.Add
+	}
+	if in.Op == ir.Shr && t == ir.I64 && x.fits32() && y.low == y.high && y.low&63 > 31 { // Only the sign remains.
+		in.B, y = s.Const(t, 31), span{31, 31}
 	}
 	result := spanOf(in.Op, t, x, y)
 	isPowerOfTwo := y.low == y.high && bits.OnesCount64(uint64(y.low)) == 1

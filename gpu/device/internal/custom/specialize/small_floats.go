@@ -7,21 +7,10 @@ import (
 )
 
 // An index that comes from a float has 64 bits in Go, and its conversion saturates in most languages. Both are slow in
-// vectors. Launch.MayGiveUp lets a program check instead that the float is small, and compute in 32 bits.
+// vectors. A tentative program checks instead that the float is small, and computes in 32 bits.
 
 // smallFloat bounds the magnitude of a small float. It leaves room to add to the index.
 const smallFloat = 1 << 30
-
-// ConvertsToIndex reports whether Launch.MayGiveUp could make p faster.
-func ConvertsToIndex(p *ir.Program) bool {
-	isIndex := findIndices(p)
-	for _, in := range p.Code {
-		if in.Op == ir.Convert && isIndex[in.Dst] && p.TypeOf(in.A).IsFloat() && !p.TypeOf(in.Dst).IsFloat() {
-			return true
-		}
-	}
-	return false
-}
 
 // findIndices reports for each register whether the position of an access, or a cell's number, is computed from it.
 func findIndices(p *ir.Program) []bool {

@@ -29,8 +29,6 @@ type Launch struct {
 	Uniforms []uint64
 	// LastItem is an upper bound of the items' numbers.
 	LastItem uint32
-	// MayGiveUp allows the program further faults, for a caller that runs every item with a fault again by other means.
-	MayGiveUp bool
 }
 
 // Decisive returns the indices of the uniforms that are worth knowing, because they decide addresses, divisors or
@@ -59,6 +57,11 @@ func Decisive(p *ir.Program) []uint32 {
 
 // Program returns the form of p for a launch, or nil if p is too large.
 func Program(p *ir.Program, launch Launch) *ir.Program {
+	return specialized(p, launch, func(p *ir.Program) []bool { return make([]bool, len(p.Registers)) })
+}
+
+// specialized is like Program. The function marks the integers whose conversions from floats must be small.
+func specialized(p *ir.Program, launch Launch, markSmall func(*ir.Program) []bool) *ir.Program {
 	if len(p.Code) > maxCode {
 		return nil
 	}
@@ -67,10 +70,7 @@ func Program(p *ir.Program, launch Launch) *ir.Program {
 		return nil
 	}
 	live, guesses, staysLoop := source.LiveAtLabels(), map[loopVariable]guess{}, make([]bool, source.Labels)
-	isIndex := make([]bool, len(source.Registers))
-	if launch.MayGiveUp {
-		isIndex = findIndices(source)
-	}
+	isIndex := markSmall(source)
 	// The first pass guesses that no loop changes its variables. Each further one widens the guesses that were wrong.
 	for count := 0; ; count++ {
 		result := *p
@@ -97,7 +97,7 @@ type pass struct {
 	source, result *ir.Program
 	launch         Launch
 	live           []ir.Set // for each label
-	isIndex        []bool   // for each register of the source; all false unless the launch may give up
+	isIndex        []bool   // for each register of the source; all false unless the program is tentative
 	position       int      // of the current instruction in the source
 	steps          int      // counts the instructions so far
 	values         []ir.Reg // the register of the result that now has the value of each one of the source

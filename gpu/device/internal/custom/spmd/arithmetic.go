@@ -1,6 +1,11 @@
 package spmd
 
-import "idlemesh/gpu/device/internal/custom/ir"
+import (
+	"math"
+	"math/bits"
+
+	"idlemesh/gpu/device/internal/custom/ir"
+)
 
 // This file builds the operations of package ir from the few that a back end must have for vectors.
 
@@ -110,6 +115,30 @@ func (e *emitter) divide(op ir.Op, x, y vector) vector {
 	}
 	if op >= ir.Rem {
 		return e.apply(ir.Sub, x, e.apply(ir.Mul, quotient, y))
+	}
+	return quotient
+}
+
+// reciprocalOf returns 2^shift/divisor, rounded up. Its error is less than the divisor, so it cannot reach the quotient
+// of a number up to 2^31.
+func reciprocalOf(divisor uint64) (factor, shift uint64) {
+	shift = 31 + uint64(bits.Len64(divisor-1))
+	return 1<<shift/divisor + 1, shift
+}
+
+// divideBy is like divide for signed numbers and a constant above 1, but multiplies.
+func (e *emitter) divideBy(op ir.Op, x vector, divisor uint64) vector {
+	factor, shift := reciprocalOf(divisor)
+	sign := e.shiftBy(ir.Shr, x, 31)
+	withSign := func(v vector) vector { return e.apply(ir.Sub, e.apply(ir.Xor, v, sign), sign) }
+	pairs := e.compute(ir.I64, true, ir.Instr{Op: ir.Move, A: withSign(x)[0]})
+	times := func(v vector) vector { return e.applyWith(MulLow, v, factor) }
+	even := e.shiftBy(ir.ShrU, times(vector{pairs, pairs}), 32)
+	odd := e.applyWith(AndNot, times(e.shiftBy(ir.ShrU, vector{pairs, pairs}, 32)), math.MaxUint32)
+	high := e.compute(ir.I32, true, ir.Instr{Op: ir.Move, A: e.apply(ir.Or, even, odd)[0]})
+	quotient := withSign(e.shiftBy(ir.ShrU, vector{high}, shift-32))
+	if op == ir.Rem {
+		return e.apply(ir.Sub, x, e.applyWith(ir.Mul, quotient, divisor))
 	}
 	return quotient
 }

@@ -1,6 +1,10 @@
 package spmd
 
-import "idlemesh/gpu/device/internal/custom/ir"
+import (
+	"math"
+
+	"idlemesh/gpu/device/internal/custom/ir"
+)
 
 // A body emits one copy of the kernel's code.
 type body struct {
@@ -13,6 +17,7 @@ type body struct {
 	ifDivergent      *fallback // takes one that disagrees on a jump; nil if the copy masks all such jumps
 
 	values []value // for each register of the source
+	chunks map[chunkKey][]ir.Reg
 }
 
 // A value stands for a register of the source.
@@ -33,7 +38,7 @@ func (b *body) run() bool {
 	if !b.analyze() {
 		return false
 	}
-	b.values = make([]value, len(b.source.Registers))
+	b.values, b.chunks = make([]value, len(b.source.Registers)), map[chunkKey][]ir.Reg{}
 	for r, register := range b.source.Registers {
 		switch {
 		case register.IsConst:
@@ -153,6 +158,8 @@ func (b *body) evaluateVarying(i int, in *ir.Instr) vector {
 		return b.reinterpret(t, x)
 	case op >= ir.Clz && op <= ir.Popcnt, t == ir.I64 && isDivision(op):
 		return b.laneByLane(op, x, y)
+	case t == ir.I32 && (op == ir.Div || op == ir.Rem) && hasConstantB && count >= 2 && count <= math.MaxInt32:
+		return b.divideBy(op, x, count)
 	case in.B == 0:
 		return b.unary(op, x)
 	case op >= ir.Shl && op <= ir.Rotr && hasConstantB:

@@ -15,6 +15,7 @@ type controlFlow struct {
 
 	assignments  []int  // for each register, the number of instructions that assign it
 	feedsAddress []bool // for each register, whether the position of a load is computed from it
+	neighbours   map[int]member
 	// firstSum is the position from which on an item may have added to a sum. A gang cannot start again after that.
 	firstSum int
 }
@@ -54,6 +55,7 @@ func newControlFlow(p *ir.Program) *controlFlow {
 		}
 	}
 	p.MarkOperands(f.feedsAddress)
+	f.neighbours = findNeighbours(p, f.assignments)
 	for _, in := range p.Code {
 		if in.Op == ir.Label {
 			r := f.findRegion(p, in.Imm, firstJump)

@@ -64,18 +64,28 @@ func (b *body) eachActiveLane(x, y vector, body func(lane, x, y ir.Reg)) {
 		}
 		body(lane, scalars[0], scalars[1])
 	}
-	if b.active == b.all {
+	runAll := func() {
 		for lane := range b.lanes {
 			run(b.word(lane))
 		}
+	}
+	if b.active == b.all {
+		runAll()
 		return
 	}
+	// A mask is often full all the same, and the loop over its bits would then take most of the time.
 	left := b.newVariable(b.compute(ir.I32, false, ir.Instr{Op: MaskBits, A: b.active}))
+	loop, done := b.newLabel(), b.newLabel()
+	b.jumpIf(b.compare(ir.Equal, left, 1<<b.lanes-1).Not(), loop)
+	runAll()
+	b.jumpIf(ir.Cond{}, done)
+	b.place(ir.Label, loop)
 	b.repeat(func() ir.Cond {
 		run(b.scalar(ir.Ctz, left, 0))
 		b.move(left, b.scalar(ir.And, left, b.with(ir.Add, left, 1<<32-1)))
 		return b.compare(ir.Equal, left, 0).Not()
 	})
+	b.place(ir.Label, done)
 }
 
 // laneByLane emits an operation on integers that has no form for vectors.
@@ -88,34 +98,4 @@ func (b *body) laneByLane(op ir.Op, x, y vector) vector {
 	return b.loadLanes(t, func(lane uint32) ir.Instr {
 		return b.frameAccess(LoadLane, b.word(0), results+lane*sizeOf(t), sizeOf(t))
 	})
-}
-
-// accumulate emits an Accumulate for the active items.
-func (b *body) accumulate(in *ir.Instr) {
-	cell, term := b.values[in.A], b.values[in.B]
-	combine := func(_, cell, term ir.Reg) { b.emit(ir.Instr{Op: ir.Accumulate, A: cell, B: term, Imm: in.Imm}) }
-	isShared := b.shapes[in.A] == uniform && b.shapes[in.B] == uniform
-	if in.Imm == ir.Sums {
-		b.out.AddsToSums = true
-		undo := b.splat(b.undo)
-		term.vector = b.apply(ir.Sub, b.apply(ir.Xor, term.vector, undo), undo)
-	}
-	switch {
-	case isShared && in.Imm == ir.Sums:
-		items := b.scalar(ir.Popcnt, b.compute(ir.I32, false, ir.Instr{Op: MaskBits, A: b.active}), 0)
-		signed := b.scalar(ir.Sub, b.scalar(ir.Xor, term.base, b.undo), b.undo)
-		combine(0, cell.base, b.scalar(ir.Mul, signed, b.compute(ir.I64, false, ir.Instr{Op: ir.ExtendU, A: items})))
-	case isShared:
-		combine(0, cell.base, term.base)
-	case b.shapes[in.A] == uniform && in.Imm == ir.Sums:
-		terms := b.whereActive(term.vector, b.filled(ir.I64, 0))
-		b.emit(b.frameStore(b.word(0), b.scratch, b.compute(ir.I64, true, ir.Instr{Op: ir.Add, A: terms[0], B: terms[1]})))
-		sum := b.frameLoad(ir.I64, b.word(0), b.scratch)
-		for at := uint32(8); at < b.vectorSize; at += 8 {
-			sum = b.scalar(ir.Add, sum, b.frameLoad(ir.I64, b.word(0), b.scratch+at))
-		}
-		combine(0, cell.base, sum)
-	default:
-		b.eachActiveLane(cell.vector, term.vector, combine)
-	}
 }

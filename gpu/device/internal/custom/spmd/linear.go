@@ -168,9 +168,12 @@ func (b *body) guardNoOverflow(x value, isSigned bool) {
 // allAtMost returns a condition under which all lanes of a linear value, plus a margin, are at most an unsigned limit.
 func (b *body) allAtMost(x value, margin uint64, limit ir.Reg) ir.Cond {
 	low, distance := b.extent(x)
-	room := b.with(ir.Add, limit, 1-distance-margin)
-	room = b.choose(b.compare(ir.LessU, limit, distance+margin), b.constant(b.typeOf(low), 0), room)
-	return ir.Cond{Test: ir.LessU, X: low, Y: room}
+	return ir.Cond{Test: ir.LessU, X: low, Y: b.roomFor(distance+margin, limit)}
+}
+
+// roomFor returns the number of positions at which some bytes end within an unsigned limit.
+func (e *emitter) roomFor(bytes uint64, limit ir.Reg) ir.Reg {
+	return e.choose(e.compare(ir.LessU, limit, bytes), e.constant(e.typeOf(limit), 0), e.with(ir.Add, limit, 1-bytes))
 }
 
 // guardQuotient requires that all lanes of a division have the same quotient.
@@ -232,12 +235,11 @@ func (b *body) scalarOf(op ir.Op, x, y ir.Reg) ir.Reg {
 	if !isDivision(op) || !isConst || b.typeOf(x) != ir.I32 || divisor < 2 || divisor > math.MaxInt32 {
 		return b.scalar(op, x, y)
 	}
-	// The factor is 2^shift/divisor, rounded up. Its error is less than the divisor, so it cannot reach the quotient.
-	shift := 31 + uint64(bits.Len64(divisor-1))
+	factor, shift := reciprocalOf(divisor)
 	wide := func(op ir.Op) ir.Reg { return b.compute(ir.I64, false, ir.Instr{Op: op, A: x}) }
 	var quotient ir.Reg
 	if op == ir.Div || op == ir.Rem {
-		quotient = b.with(ir.Shr, b.with(ir.Mul, wide(ir.Convert), 1<<shift/divisor+1), shift)
+		quotient = b.with(ir.Shr, b.with(ir.Mul, wide(ir.Convert), factor), shift)
 		quotient = b.scalar(ir.Sub, quotient, b.with(ir.Shr, wide(ir.Convert), 63))
 	} else { // The factor has 33 bits, of which the highest is added separately.
 		quotient = b.with(ir.ShrU, b.with(ir.Mul, wide(ir.ExtendU), 2<<shift/divisor+1-1<<32), 32)

@@ -14,6 +14,9 @@ func (b *body) load(i int, in *ir.Instr) vector {
 // loadAs emits a load whose result has the type t, which is as narrow as possible.
 func (b *body) loadAs(t ir.Type, i int, in ir.Instr, position value) vector {
 	in.Dst = 0
+	if word, ok := b.loadField(i, in, position); ok {
+		return b.reinterpret(t, vector{word})
+	}
 	switch {
 	case isPrivate(in.Window):
 		return b.loadPrivate(t, in, position)

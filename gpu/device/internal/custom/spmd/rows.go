@@ -33,8 +33,8 @@ func (g *gang) copyRows(commits bool) {
 		for at := uint32(0); at < g.lanes*g.rowSize; at += g.vectorSize {
 			c.transfer(true, c.private(g.word(0), at), c.shared(g.word(0), at))
 		}
-	case g.rowSize >= QuadSize && g.rowUnit == 4:
-		c.each(QuadSize, c.copyQuads)
+	case g.rowUnit == 4:
+		c.each(min(g.rowSize, QuadSize), c.copyWords)
 	default:
 		c.each(g.rowUnit, c.copyUnits)
 	}
@@ -92,40 +92,19 @@ func (c rowCopy) copyUnits(position ir.Reg) {
 	}
 }
 
-// copyQuads copies four words of each row. Quad q of the transposed vector i belongs to the lane 4q+i.
-func (c rowCopy) copyQuads(position ir.Reg) {
+// copyWords copies up to four words of each row.
+func (c rowCopy) copyWords(position ir.Reg) {
+	words := make([]ir.Reg, min(c.rowSize, QuadSize)/4)
 	word := func(i int) ir.Instr { return c.private(position, uint32(i)*c.vectorSize) }
-	quad := func(op ir.Op, lane uint32, r ir.Reg) ir.Instr {
-		in := c.shared(position, lane*c.rowSize)
-		in.Op, in.Size, in.Lane, in.B = op, QuadSize, uint8(lane/4), r
-		return in
-	}
-	var vectors [4]ir.Reg
+	access := func(quad, part uint32) ir.Instr { return c.shared(position, quadOffset(c.rowSize, quad, part)) }
 	if c.commits {
-		for i := range vectors {
-			vectors[i] = c.loadVector(ir.I32, word(i))[0]
+		for i := range words {
+			words[i] = c.loadVector(ir.I32, word(i))[0]
 		}
-		vectors = c.transpose(vectors)
-		for lane := range c.lanes {
-			c.emit(quad(StoreQuad, lane, vectors[lane%4]))
-		}
+		c.storeWords(words, access)
 		return
 	}
-	for lane := range c.lanes {
-		vectors[lane%4] = c.define(ir.I32, true, quad(LoadQuad, lane, vectors[lane%4]))
-	}
-	for i, r := range c.transpose(vectors) {
+	for i, r := range c.loadWords(uint32(len(words)), access) {
 		c.emit(c.frameStore(word(i).A, word(i).Imm, r))
 	}
-}
-
-// transpose takes the corresponding quads of four vectors as matrices, and transposes each.
-func (e *emitter) transpose(v [4]ir.Reg) [4]ir.Reg {
-	zip := func(half uint8, x, y ir.Reg) ir.Reg {
-		return e.compute(ir.I32, true, ir.Instr{Op: Zip, A: x, B: y, Lane: half})
-	}
-	for range 2 {
-		v = [4]ir.Reg{zip(0, v[0], v[2]), zip(1, v[0], v[2]), zip(0, v[1], v[3]), zip(1, v[1], v[3])}
-	}
-	return v
 }

@@ -65,12 +65,14 @@ const (
 	LoadLane
 	// StoreVector writes all of the vector B to A+Imm of the Window.
 	StoreVector
-	// LoadQuad is like LoadLane, but Instr.Lane numbers a quad, which it fills.
+	// LoadQuad is like LoadLane, but Instr.Lane numbers a quad, which it fills. That is the first if B is zero.
 	LoadQuad
 	// StoreQuad is like StoreVector, but writes only the quad Instr.Lane.
 	StoreQuad
 	// Zip fills each quad with the lanes of A and B in turn, from the half Instr.Lane of their quads.
 	Zip
+	// Shuffle fills each quad with two lanes of A's quad, and then two of B's. Each two bits of Imm number one.
+	Shuffle
 )
 
 // A State holds the arguments and the results of a Program. The groups of items count from its first item.

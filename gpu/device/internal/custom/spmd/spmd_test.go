@@ -44,7 +44,8 @@ func TestLoadTakesTheFormOfItsIndex(t *testing.T) {
 		{"clamp", func(b *ir.Builder, item ir.Reg) ir.Reg {
 			return b.Choose(b.Compare(ir.Less, item, width), item, b.Const(ir.I32, width))
 		}, LoadVector},
-		{"field", func(b *ir.Builder, item ir.Reg) ir.Reg { return b.With(ir.Mul, item, 3) }, LoadLane},
+		{"field", func(b *ir.Builder, item ir.Reg) ir.Reg { return b.With(ir.Mul, item, 3) }, LoadQuad},
+		{"distant field", func(b *ir.Builder, item ir.Reg) ir.Reg { return b.With(ir.Mul, item, 9) }, LoadLane},
 		{"square", func(b *ir.Builder, item ir.Reg) ir.Reg { return b.Apply(ir.Mul, item, item) }, LoadLane},
 	} {
 		ops := firstCopy(c.index)
