@@ -71,7 +71,7 @@ func (p *Pool) ensureCompiled(
 	}
 	entry := p.cfg.entry(tenant, s.Module, compilerVersion())
 	if !codecache.IsSealed(entry) {
-		if end, err = p.compile(ctx, entry, s, h); err != nil || end.End != Exited {
+		if end, err = p.compile(ctx, entry, p.cfg.latestEntry(tenant), s, h); err != nil || end.End != Exited {
 			return end, true, err
 		}
 	}
@@ -142,6 +142,7 @@ func (p *Pool) Erase(tenant string) error {
 // A compilation is the task of one compiler process.
 type compilation struct {
 	dir        string // receives the code
+	earlier    string // an entry of the same tenant, or ""
 	module     Input
 	host       Host
 	limits     Limits
@@ -149,14 +150,15 @@ type compilation struct {
 	background bool // no run has asked for the module
 }
 
-// compile creates a tenant's cache entry within the run's time limit, or replaces a damaged one.
-func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (end Result, _ error) {
+// compile creates a tenant's cache entry within the run's time limit, or replaces a damaged one. The new entry takes
+// the machine code of an earlier one if that is the same.
+func (p *Pool) compile(ctx context.Context, entry, earlier string, s Spec, h Host) (end Result, _ error) {
 	dir, err := p.workerDir()
 	if err != nil {
 		return Result{}, err
 	}
 	defer os.RemoveAll(dir)
-	c := compilation{dir: dir, module: s.Module, host: h, limits: s.Limits}
+	c := compilation{dir: dir, module: s.Module, host: h, limits: s.Limits, earlier: earlier}
 	if wasm := p.cfg.Release.find(s.Module, h); wasm != nil {
 		end, err = p.copyReleaseCode(ctx, c, wasm)
 	} else {
@@ -179,6 +181,7 @@ func (p *Pool) runCompiler(ctx context.Context, c compilation) (Result, error) {
 		defer p.activity.end()
 	}
 	share := p.loadSharedCode(c.module, c.dir)
+	withdraw := offerCode(c.earlier, c.dir)
 	w, err := p.startIn(ctx, nil, frame.Setup{Dir: c.dir, Compiles: true, Trusted: c.trusted})
 	if err != nil {
 		return Result{}, err
@@ -198,6 +201,7 @@ func (p *Pool) runCompiler(ctx context.Context, c compilation) (Result, error) {
 	}
 	w.end(errIdle)
 	<-w.gone
+	err = cmp.Or(err, withdraw())
 	if err == nil && end.End == Exited {
 		share()
 	}
@@ -238,7 +242,10 @@ func link(entry, dir string) error {
 		if d.IsDir() {
 			return os.MkdirAll(to, 0o700)
 		}
-		return os.Link(path, to)
+		if err := os.Link(path, to); !errors.Is(err, fs.ErrExist) { // Modules may have the same machine code.
+			return err
+		}
+		return nil
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -60,6 +61,40 @@ func TestCompiledOnce(t *testing.T) {
 		if err := p.Run(ctx); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+func TestModulesThatDifferOnlyInDataShareMachineCode(t *testing.T) {
+	dir := t.TempDir()
+	p := sandbox.NewPool(sandbox.Config{Dir: dir})
+	var files []fs.FileInfo
+	for _, test := range []struct {
+		tenant, word string
+		fd           int64
+	}{{"alice", "hello", 1}, {"alice", "world", 1}, {"bob", "world", 1}, {"alice", "world", 2}} {
+		g := printing(test.fd, test.word)
+		g.data += strings.Repeat("x", 65_000)
+		wasm := append(g.wasm(), section(0, do(text(test.word), make([]byte, 4096)))...)
+		h := newHost(wasm)
+		res, err := p.Execute(t.Context(), test.tenant, spec(wasm), h)
+		if printed := h.out("stdout") + h.out("stderr"); err != nil || printed != test.word {
+			t.Errorf("%+v prints %q: %+v, %v", test, printed, res, err)
+		}
+	}
+	paths, _ := filepath.Glob(filepath.Join(dir, "[0-9a-f]*", "*", "*", "*"))
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err == nil && !slices.ContainsFunc(files, func(other fs.FileInfo) bool { return os.SameFile(info, other) }) {
+			files = append(files, info)
+		}
+	}
+	if len(paths) != 4 || len(files) != 3 {
+		t.Errorf("%d entries have %d files of machine code, want 4 and 3", len(paths), len(files))
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := p.Run(ctx); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -96,7 +96,7 @@ func (p *Pool) copyReleaseCode(ctx context.Context, c compilation, wasm []byte) 
 	}
 	c.module = Input{Blob: "module", Size: int64(len(wasm))}
 	c.host = moduleHost(wasm)
-	c.trusted = true
+	c.trusted, c.earlier = true, "" // All tenants get this code, so it must owe nothing to one of them.
 	end, err := p.runCompiler(ctx, c)
 	if err == nil && end.End == Exited {
 		if err := code.Store(key, c.dir); err != nil {

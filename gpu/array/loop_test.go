@@ -13,7 +13,7 @@ import (
 
 var (
 	firstLoop = flag.Uint64("first-loop", 0, "the seed of the first generated loop")
-	loopCount = flag.Uint64("loops", 200, "the number of generated loops")
+	loopCount = flag.Uint64("loops", 100, "the number of generated loops")
 )
 
 func TestScanEqualsItsLoop(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -53,7 +54,32 @@ func buildSources(ctx context.Context, t term.Terminal, dir, language string) ([
 		return nil, fmt.Errorf("submit: build: %w", err)
 	}
 	root := filepath.ToSlash(tmp) + "/"
-	return buildWithMake(ctx, t, dir, root+madeModule, "--file="+root+"Makefile", "PROJECT="+root)
+	var library artifact
+	if language == "rust" {
+		library = restoreCrate(ctx, dir, tmp)
+	}
+	module, err := buildWithMake(ctx, t, dir, root+madeModule, "--file="+root+"Makefile", "PROJECT="+root)
+	if err == nil {
+		library.save()
+	}
+	return module, err
+}
+
+// restoreCrate gives a new project the compiled SDK, if the same sources and the compiler of dir have built it before.
+func restoreCrate(ctx context.Context, dir, root string) artifact {
+	version := exec.CommandContext(ctx, "rustc", "--version", "--verbose")
+	version.Dir = dir
+	compiler, err := version.Output()
+	if err != nil { // The Makefile says what is missing.
+		return artifact{}
+	}
+	key := []any{compiler}
+	sources, _ := fs.Glob(os.DirFS(root), "idlemesh/src/*.rs")
+	for _, name := range append(sources, "Makefile") {
+		text, _ := os.ReadFile(filepath.Join(root, name))
+		key = append(key, name, text)
+	}
+	return restoreArtifact(filepath.Join(root, "target", "libidlemesh.rlib"), key...)
 }
 
 // buildWithMake makes a target in a directory, and returns its content.

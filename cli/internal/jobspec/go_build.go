@@ -3,10 +3,12 @@ package jobspec
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,7 +18,9 @@ import (
 
 	"idlemesh/cli/internal/term"
 	"idlemesh/cli/internal/toolchain/bundled"
+	"idlemesh/cli/internal/toolchain/gokernel"
 	"idlemesh/cli/internal/toolchain/project"
+	"idlemesh/cli/internal/toolchain/sdk"
 	"idlemesh/sandbox"
 )
 
@@ -61,6 +65,7 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string, files ...s
 		return nil, err
 	}
 	defer build.close()
+	build.reusesOutput = true
 	module, err := build.compile(ctx, files...)
 	if err != nil {
 		return nil, err
@@ -106,8 +111,10 @@ type goBuild struct {
 	dir        string // as the user has named it
 	realDir    string
 	scratch    string
-	overlay    string // may be ""
+	sdk        map[string]string // the files of the SDK by the paths at which the build sees them, if it supplies one
 	flags, env []string
+	// reusesOutput lets the go command see its last output, which saves linking if the build ID in that is current.
+	reusesOutput bool
 }
 
 // newGoBuild prepares a build, which the caller must close. If dir has no SDK, a build overlay supplies it, so nothing
@@ -118,7 +125,11 @@ func newGoBuild(ctx context.Context, t term.Terminal, dir string, env ...string)
 		return nil, fmt.Errorf("submit: build: %w", err)
 	}
 	b := &goBuild{terminal: t, dir: dir, scratch: scratch, flags: []string{"-trimpath", "-buildvcs=false"}, env: env}
-	if err := b.supplySDK(ctx); err != nil {
+	err = b.supplySDK(ctx)
+	if err == nil {
+		err = b.writeOverlay()
+	}
+	if err != nil {
 		b.close()
 		return nil, fmt.Errorf("submit: build: %w", err)
 	}
@@ -145,9 +156,26 @@ func (b *goBuild) supplySDK(ctx context.Context) error {
 		}
 		b.flags = append(b.flags, "-mod=readonly") // A vendor directory would lack the SDK.
 	}
-	b.overlay, err = project.Overlay(root, b.scratch)
-	b.flags, b.env = append(b.flags, "-overlay", b.overlay), append(b.env, "GOWORK=off")
+	b.sdk, err = project.Overlay(root, b.scratch)
+	b.env = append(b.env, "GOWORK=off")
 	return err
+}
+
+// writeOverlay makes the build see the SDK, and stubs in the place of kernels.
+func (b *goBuild) writeOverlay() error {
+	replace, files := map[string]string{}, sdk.Tree{}
+	maps.Copy(replace, b.sdk)
+	for path, text := range gokernel.Stubs(b.realDir) {
+		name := "stubs/" + filepath.Base(path)
+		replace[path], files[name] = filepath.Join(b.scratch, name), text
+	}
+	if len(replace) == 0 {
+		return nil
+	}
+	const overlay = "overlay.json"
+	files[overlay], _ = json.Marshal(map[string]any{"Replace": replace}) // Strings always have an encoding.
+	b.flags = append(b.flags, "-overlay", filepath.Join(b.scratch, overlay))
+	return files.Write(b.scratch)
 }
 
 // command returns a go command that has the build's flags between a subcommand and further arguments.
@@ -160,6 +188,10 @@ func (b *goBuild) command(ctx context.Context, subcommand []string, args ...stri
 // compile returns the module without its kernels. The arguments are flags and files for go build.
 func (b *goBuild) compile(ctx context.Context, args ...string) ([]byte, error) {
 	dir, out := b.dir, filepath.Join(b.scratch, "module.wasm")
+	var output artifact
+	if b.reusesOutput {
+		output = restoreArtifact(out, b.realDir, args)
+	}
 	cmd := b.command(ctx, []string{"build", "-o", out}, args...)
 	cmd.Stdout, cmd.Stderr = b.terminal.Err, b.terminal.Err
 	if err := cmd.Run(); err != nil {
@@ -184,6 +216,7 @@ func (b *goBuild) compile(ctx context.Context, args ...string) ([]byte, error) {
 	if bytes.HasPrefix(module, []byte("!<arch>")) {
 		return nil, term.Usage("", "submit: %s is a Go package but not a main package, so there is nothing to run", dir)
 	}
+	output.save()
 	return module, nil
 }
 

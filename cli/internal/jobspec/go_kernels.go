@@ -3,9 +3,7 @@ package jobspec
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"os"
 
 	"idlemesh/cli/internal/term"
 	"idlemesh/cli/internal/toolchain/gokernel"
@@ -29,17 +27,7 @@ func (b *goBuild) embedKernels(ctx context.Context, module []byte, args ...strin
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("submit: go list in %s: %w", b.dir, err))
 	}
-	var overlay struct{ Replace map[string]string }
-	if b.overlay != "" {
-		text, err := os.ReadFile(b.overlay)
-		if err == nil {
-			err = json.Unmarshal(text, &overlay)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("submit: build: %w", err)
-		}
-	}
-	kernels, err := gokernel.Translate(listing, overlay.Replace, module)
+	kernels, err := gokernel.Translate(listing, b.sdk, module)
 	if err != nil {
 		return nil, term.Usage("", "submit: %v", err)
 	}

@@ -41,6 +41,7 @@ func EmbeddedConfig() node.Config {
 		Policy: policy.Policy{Floor: 1, OwnKernels: policy.KernelsAllowed}, Log: slog.New(slog.DiscardHandler),
 	}
 	c.Workers.CPUMemory, c.CheckMemory = OwnMemory(), OwnMemory()
+	c.Workers.Cache = 512 << 20 // Each edit of a module adds an entry. The largest module still fits.
 	c.Workers.Memory = min(max(OwnMemory(), 2<<30), 4<<30) + sandbox.WorkerOverhead
 	return c
 }

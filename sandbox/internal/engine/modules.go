@@ -26,6 +26,7 @@ type module struct {
 	hash [32]byte
 	size uint64
 	code wazero.CompiledModule
+	data []wasmbin.Segment // of the initial memory, which code lacks
 
 	steps      bool   // the module exports step or serve instead of _start
 	serves     bool   // that export is serve, so the module is a durable service
@@ -87,7 +88,9 @@ func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Ho
 	if err != nil {
 		return nil, err
 	}
-	if len(metered) <= maxWithOffsets && wasmbin.DWARF(wasm)[".debug_line"] != nil {
+	size := uint64(len(metered))
+	metered, data := wasmbin.SplitCode(metered)
+	if size <= maxWithOffsets && wasmbin.DWARF(wasm)[".debug_line"] != nil {
 		metered = withCodeOffsets(metered)
 	}
 	code, err := ms.eng.compile(ctx, metered)
@@ -98,7 +101,7 @@ func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Ho
 		return nil, badModule{err}
 	}
 	kernels, kernelsSize := embeddedKernels(wasm)
-	m := &module{hash: hash, size: expansion*uint64(len(metered)) + kernelsSize, code: code, kernels: kernels}
+	m := &module{hash: hash, size: expansion*size + kernelsSize, code: code, data: data, kernels: kernels}
 	if _, isCommand := code.ExportedFunctions()["_start"]; !isCommand {
 		m.steps, m.noSnapshot = true, bound
 		m.serves = code.ExportedFunctions()["step"] == nil

@@ -276,6 +276,9 @@ func (r *run) call(m *module) error {
 		return linkError(err)
 	}
 	defer g.Close(ctx)
+	for _, s := range m.data {
+		g.Memory().Write(s.Address, s.Data) // SplitCode has checked the bounds.
+	}
 	if err := r.fuel.start(g); err != nil {
 		return err
 	}

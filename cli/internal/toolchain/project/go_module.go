@@ -1,7 +1,6 @@
 package project
 
 import (
-	"encoding/json"
 	"errors"
 	"go/version"
 	"io/fs"
@@ -18,14 +17,14 @@ import (
 	"idlemesh/cli/internal/toolchain/sdk"
 )
 
-// Overlay returns a file for `go build -overlay` that adds the SDK to the Go module in dir, which must be absolute. It
-// also supplies a go.mod if dir has none. It writes only to scratch.
-func Overlay(dir, scratch string) (string, error) {
+// Overlay returns the replacements for `go build -overlay` that add the SDK to the Go module in dir, which must be
+// absolute. It also supplies a go.mod if dir has none. It writes only to scratch.
+func Overlay(dir, scratch string) (map[string]string, error) {
 	const hidden = "." + library
 	tree := sdk.Module(library)
 	all, err := requireSDK(dir, hidden, tree)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	for name, text := range tree {
 		all[path.Join(hidden, name)] = text
@@ -34,10 +33,7 @@ func Overlay(dir, scratch string) (string, error) {
 	for name := range all {
 		replace[filepath.Join(dir, name)] = filepath.Join(scratch, name)
 	}
-	if all["overlay.json"], err = json.Marshal(map[string]any{"Replace": replace}); err != nil {
-		return "", err
-	}
-	return filepath.Join(scratch, "overlay.json"), all.Write(scratch)
+	return replace, all.Write(scratch)
 }
 
 // InSDK reports whether an import path lies within the SDK's module.

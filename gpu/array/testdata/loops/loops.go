@@ -175,18 +175,22 @@ func (w *world) step(t *array.Array, state []*array.Array) (next, kept []*array.
 	return next, []*array.Array{pick().At(0), pick().Equal(1), t, pick()}[:random.IntN(5)]
 }
 
-// plainScan is the reference. Like Scan, it ends with the first step that returns a failed array.
+// plainScan is the reference. Like Scan, it gives all results the first error that a step returns.
 func plainScan(steps int, state []*array.Array, step array.StepFunc, _ ...array.Accumulator) (_, kept []*array.Array) {
 	var rows [][]*array.Array
+	var failed []*array.Array
 	for i := range steps {
 		var results []*array.Array
 		state, results = step(array.Full(i).AsType(array.Int32), state)
 		rows = append(rows, results)
 		for _, a := range slices.Concat(state, results) {
-			if a.Size() == 0 {
-				return slices.Repeat([]*array.Array{a}, len(state)), slices.Repeat([]*array.Array{a}, len(results))
+			if a.Size() == 0 && failed == nil {
+				failed = append(failed, a)
 			}
 		}
+	}
+	if failed != nil {
+		return slices.Repeat(failed, len(state)), slices.Repeat(failed, len(rows[0]))
 	}
 	for i := range rows[0] {
 		var column []*array.Array
@@ -254,19 +258,21 @@ func Difference(seed uint64) (difference string) {
 	reference.checks = new([]*array.Array)
 	want := reference.run(steps)
 
-	// A kernel's fault may fail more arrays than depend on it, but no array may have a wrong value or a later error.
-	var first []string
-	if i := slices.IndexFunc(*reference.checks, func(a *array.Array) bool { return a.Err() != nil }); i >= 0 {
-		first = append(first, (*reference.checks)[i].Err().Error())
-		if !slices.Contains(have.errors, first[0]) {
-			return fmt.Sprintf("the errors are %q, want %q", have.errors, first[0])
+	// A kernel's fault also fails the Maps that are pending then. The first must show, and no value may be wrong.
+	var faults []string
+	for _, a := range *reference.checks {
+		if err := a.Err(); err != nil {
+			faults = append(faults, err.Error())
 		}
+	}
+	if len(faults) > 0 && !slices.Contains(have.errors, faults[0]) {
+		return fmt.Sprintf("the errors are %q, want %q", have.errors, faults[0])
 	}
 	if len(have.arrays) != len(want.arrays) {
 		return fmt.Sprintf("there are %d arrays, want %d", len(have.arrays), len(want.arrays))
 	}
 	for i, a := range have.arrays {
-		isExcused := slices.Contains(first, a) || slices.Contains(first, want.arrays[i])
+		isExcused := slices.Contains(faults, a) || slices.Contains(faults, want.arrays[i])
 		isStopped := slices.Contains(want.errors, a) && a == want.arrays[0] // A loop that ends early fails what it changes.
 		if a != want.arrays[i] && !isExcused && !isStopped {
 			return fmt.Sprintf("array %d is %.200s, want %.200s", i, a, want.arrays[i])

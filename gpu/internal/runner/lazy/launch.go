@@ -193,10 +193,11 @@ func (t *Tensor) Err() (err error) {
 			if t.node == nil {
 				g.revive(t)
 			}
-			if t.node.launch > g.settled {
+			launch := t.node.launch // The run may take t for a temporary, and drop its node.
+			if launch > g.settled {
 				g.run()
 			}
-			err = g.errorOf(t.node.launch)
+			err = g.errorOf(launch)
 		})
 	}); broken != nil {
 		return broken
