@@ -15,14 +15,13 @@ import (
 type Array struct {
 	// re holds the elements, or their real parts if im is not nil. Its type on the device may be another than that of
 	// dtype, if it holds them exactly or if the array is untyped.
-	re, im *lazy.Tensor
-	dtype  DType
-	typing typing
-	bounds interval // of booleans and integers
-	err    error
-
-	formula      *formula // see formula.go
+	re, im       *lazy.Tensor
+	dtype        DType
+	typing       typing
 	isStepNumber bool     // see step_number.go
+	formula      *formula // see formula.go
+	bounds       interval // of booleans and integers
+	err          *Error
 }
 
 // graph returns the one computation graph that all arrays share, because a task has one current device.

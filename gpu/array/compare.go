@@ -3,6 +3,7 @@ package array
 import (
 	"math"
 
+	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/lazy"
 	"idlemesh/gpu/kernel"
 )
@@ -12,10 +13,13 @@ import (
 func compare(f kernel.Function, x, y Operand) *Array {
 	return try(func() *Array {
 		a, b := toArray(x), toArray(y)
-		if needsNoFormula(a, b) {
-			return compareArrays(f, a, b)
+		describe := func() (operation, []*Array) {
+			return func(x []*Array) *Array { return compareArrays(f, x[0], x[1]) }, nil
 		}
-		return derive(func(x []*Array) *Array { return compareArrays(f, x[0], x[1]) }, 0, a, b)
+		if areStepNumbers([]*Array{a, b}) {
+			return derive(describe, a, b)
+		}
+		return compareArrays(f, a, b).derived(describe, a, b)
 	})
 }
 
@@ -110,11 +114,21 @@ func (a *Array) logical(f kernel.Function, x Operand) *Array {
 
 // Where returns yes where the condition is nonzero, and no elsewhere.
 func Where(condition *Array, yes, no Operand) *Array {
-	return try(func() *Array { return derive(choose, 2, toArray(yes), toArray(no), condition) })
+	return try(func() *Array {
+		abort.On(condition.failure())
+		a, b := toArray(yes), toArray(no)
+		describe := func() (operation, []*Array) {
+			return func(x []*Array) *Array { return choose(x[2], x[0], x[1]) }, []*Array{condition}
+		}
+		if condition.isStepNumber || needPreparing(a, b) {
+			return derive(describe, a, b)
+		}
+		return choose(condition, a, b).derived(describe, a, b)
+	})
 }
 
-func choose(x []*Array) *Array {
-	a, b, holds := x[0], x[1], x[2].as(Bool).tensor()
+func choose(condition, a, b *Array) *Array {
+	holds := condition.as(Bool).tensor()
 	chosen := merge(func(t []*lazy.Tensor) *lazy.Tensor { return holds.Select(t[0], t[1]) }, a, b)
 	if a.typing == goNumber && b.typing == goNumber {
 		return chosen.as(chosen.dtype.widest())
@@ -123,17 +137,19 @@ func choose(x []*Array) *Array {
 }
 
 // Minimum returns the smaller of a and x, element by element. It is NaN where either is.
-func (a *Array) Minimum(x Operand) *Array { return a.extreme(kernel.Least, x) }
+func (a *Array) Minimum(x Operand) *Array {
+	return a.binary(x, func(a, b *Array) *Array { return extreme(kernel.Least, a, b) })
+}
 
 // Maximum returns the larger of a and x, element by element. It is NaN where either is.
-func (a *Array) Maximum(x Operand) *Array { return a.extreme(kernel.Most, x) }
+func (a *Array) Maximum(x Operand) *Array {
+	return a.binary(x, func(a, b *Array) *Array { return extreme(kernel.Most, a, b) })
+}
 
-func (a *Array) extreme(f kernel.Function, x Operand) *Array {
-	return a.binary(x, func(a, b *Array) *Array {
-		a, b = a.pair(b)
-		a.requireReal()
-		return combine(f, a, b)
-	})
+func extreme(f kernel.Function, a, b *Array) *Array {
+	a, b = a.pair(b)
+	a.requireReal()
+	return combine(f, a, b)
 }
 
 // Clip limits a to the range from low to high.

@@ -19,10 +19,10 @@ func (a *Array) AsType(t DType) *Array {
 		if t.isWide() {
 			return a.widened().as(t)
 		}
-		if a.formula == nil || t.isNarrow() {
+		if t.isNarrow() {
 			return a.bare().as(t)
 		}
-		return derive(func(x []*Array) *Array { return x[0].as(t) }, 0, a)
+		return a.as(t).derived(func() (operation, []*Array) { return func(x []*Array) *Array { return x[0].as(t) }, nil }, a)
 	})
 }
 

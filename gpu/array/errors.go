@@ -46,13 +46,19 @@ func (a *Array) failure() error {
 	if a == nil || a.err == nil && a.re == nil {
 		return errUnset
 	}
+	if a.err == nil {
+		return nil
+	}
 	return a.err
 }
+
+// failed returns a failed array.
+func failed(err error) *Array { return &Array{err: located(err).(*Error)} }
 
 // try returns the result of an operation, or a failed array if it aborts.
 func try(operation func() *Array) (result *Array) {
 	if err := abort.Catch(func() { result = operation() }); err != nil {
-		return &Array{err: located(err)}
+		return failed(err)
 	}
 	return result
 }

@@ -60,7 +60,8 @@ func (a *Array) Derive(r routine.Routine[*Array], others ...*Array) (results []*
 			abort.On(err)
 			return all[i]
 		}
-		results[i] = result.then(func() *Array { return result.derivedBy(compute, len(operands), operands) })
+		describe := func() (operation, []*Array) { return compute, nil }
+		results[i] = result.then(func() *Array { return result.annotated(nil, false).derived(describe, operands...) })
 	}
 	return results, nil
 }

@@ -33,10 +33,11 @@ func (m *mutable) beforeChange() {
 // failedForGood returns a failed array, whose error fails the job unless a call returns it to the program.
 func failedForGood(err error) *Array {
 	tell(func(w *watch) { w.hasFailure = true })
-	if e, ok := errors.AsType[*Error](err); ok && !isRecording() {
-		unreturned.Add(e, &e.mark)
+	a := failed(err)
+	if !isRecording() {
+		unreturned.Add(a.err, &a.err.mark)
 	}
-	return &Array{err: err}
+	return a
 }
 
 // returned notes that the program gets an error, and with it all that the error wraps.

@@ -97,8 +97,8 @@ func (f *formula) evaluate() *Array {
 func (a *Array) isLarge() bool { return a.re.Len() > maxSmallLen && !a.re.IsConstant() }
 
 // isNarrow reports whether t has parts of float32, and isWide whether it has parts of float64.
-func (t DType) isNarrow() bool { return t.part() == Float32 }
-func (t DType) isWide() bool   { return t.part() == Float64 }
+func (t DType) isNarrow() bool { return t == Float32 || t == Complex64 }
+func (t DType) isWide() bool   { return t == Float64 || t == Complex128 }
 
 // isFloats reports whether a holds real or complex floats, and is no Go number.
 func (a *Array) isFloats() bool { return !a.dtype.isWhole() && a.typing != goNumber }
@@ -110,9 +110,11 @@ func (a *Array) isNamed() bool {
 	return a.typing == typed && !a.dtype.isWhole() && a.formula == nil && !a.isStepNumber
 }
 
+func (a *Array) isAnnotated() bool { return a.formula != nil || a.isStepNumber }
+
 // bare returns a without its formula, and without the mark of a step's number.
 func (a *Array) bare() *Array {
-	if a.formula == nil && !a.isStepNumber {
+	if !a.isAnnotated() {
 		return a
 	}
 	return a.annotated(nil, false)
@@ -129,93 +131,6 @@ func (a *Array) widened() *Array {
 	abort.On(a.failure())
 	if a.isRounded() {
 		return a.formula.evaluate()
-	}
-	return a.bare()
-}
-
-// constructed returns the result of a constructor.
-func constructed(construct func() *Array) *Array {
-	return try(func() *Array {
-		return derive(func([]*Array) *Array { return construct() }, 0)
-	})
-}
-
-// unary applies an operation to a. Every exported operation that can give floats goes through unary, binary or derive.
-func (a *Array) unary(f func(a *Array) *Array) *Array {
-	return a.then(func() *Array {
-		if needsNoFormula(a) {
-			return f(a)
-		}
-		return derive(func(x []*Array) *Array { return f(x[0]) }, 1, a)
-	})
-}
-
-// binary applies an operation to a and x, which it does not convert.
-func (a *Array) binary(x Operand, f func(a, b *Array) *Array) *Array {
-	return a.then(func() *Array {
-		b := toArray(x)
-		if needsNoFormula(a, b) {
-			return f(a, b)
-		}
-		return derive(func(x []*Array) *Array { return f(x[0], x[1]) }, 2, a, b)
-	})
-}
-
-// needsNoFormula reports whether derive would only apply its operation, which saves most operations its allocations.
-func needsNoFormula(values ...*Array) bool {
-	isNamed, isData := false, true
-	for _, a := range values {
-		if a.formula != nil || a.isStepNumber {
-			return false
-		}
-		isNamed = isNamed || a.isNamed()
-		isData = isData && (a.typing == goNumber || a.typing == typed && a.dtype.width() >= wordSize)
-	}
-	return isNamed || isData
-}
-
-// derive applies an operation, and gives its result a formula if it needs one. The first so many operands are values,
-// whose types decide that of the result. The others only select.
-func derive(compute operation, values int, operands ...*Array) *Array {
-	for _, a := range operands {
-		abort.On(a.failure())
-	}
-	result := compute(prepared(values, operands))
-	abort.On(result.failure())
-	if areStepNumbers(operands) && !result.dtype.isNarrow() {
-		return stepNumberOf(result, compute, operands)
-	}
-	return result.derivedBy(compute, values, operands)
-}
-
-// prepared returns the operands of derive as its operation gets them.
-func prepared(values int, operands []*Array) []*Array {
-	t := typeBesideStepNumbers(operands[:values])
-	given := make([]*Array, len(operands))
-	for i, a := range operands {
-		switch {
-		case i < values && t.isWide():
-			given[i] = a.widened()
-		case i < values && t.isNarrow() && a.isStepNumber && a.dtype.width() > wordSize:
-			given[i] = a.bare().as(typeOf(max(a.dtype.kind(), floatKind), wordSize))
-		default:
-			given[i] = a.bare()
-		}
-	}
-	return given
-}
-
-// derivedBy returns the result a of an operation, with a formula if it needs one.
-func (a *Array) derivedBy(compute operation, values int, operands []*Array) *Array {
-	switch {
-	case a.typing == typed && a.dtype.isNarrow():
-		if !slices.ContainsFunc(operands[:values], (*Array).isNamed) {
-			return a.annotated(newFormula(inFloat64(compute, values), operands), false)
-		}
-	case a.isLarge() && !a.dtype.isWide() && !slices.ContainsFunc(operands, (*Array).isRounded):
-		if f := newFormula(compute, operands); f.held == 0 && !f.isLost() {
-			return a.annotated(f, false)
-		}
 	}
 	return a.bare()
 }

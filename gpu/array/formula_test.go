@@ -89,11 +89,21 @@ func operationsOnSquares(t *testing.T) (names []string, all []func(a, b *array.A
 	return names, all
 }
 
+// longChain returns 0.1 after too many operations to repeat.
+func longChain() *array.Array {
+	a := array.Full(0.1, 1)
+	for range 2000 {
+		a = a.Mul(1)
+	}
+	return a
+}
+
 func identity(x float64) float64 { return x }
 
 // TestUntypedFloatsHaveTheBitsOfEitherType compares programs with those that name a type at their start.
 func TestUntypedFloatsHaveTheBitsOfEitherType(t *testing.T) {
 	names, operations := operationsOnSquares(t)
+	beyondRepeating := longChain()
 	endings := []func(*array.Array) *array.Array{
 		func(a *array.Array) *array.Array { return a.AsType(array.Float64) },
 		func(a *array.Array) *array.Array { return vector(1.0).Mul(a) },
@@ -116,7 +126,9 @@ func TestUntypedFloatsHaveTheBitsOfEitherType(t *testing.T) {
 			return func(a *array.Array) *array.Array { return a.AsType(t) }
 		}
 		untyped := run(func(a *array.Array) *array.Array { return a })
+		lost := run(func(a *array.Array) *array.Array { return array.Where(array.Full(true), a, beyondRepeating) })
 		for _, pair := range [][2]*array.Array{
+			{lost, untyped},
 			{untyped, run(as(array.Float32))}, {endings[seed%len(endings)](untyped), run(as(array.Float64))},
 		} {
 			have, want := pair[0], pair[1]
@@ -129,10 +141,7 @@ func TestUntypedFloatsHaveTheBitsOfEitherType(t *testing.T) {
 }
 
 func TestRoundingIsNamedOrRefused(t *testing.T) {
-	long, tenth := array.Full(0.1, 1), array.Ones(1).Mul(0.1)
-	for range 2000 {
-		long = long.Mul(1)
-	}
+	long, tenth := longChain(), array.Ones(1).Mul(0.1)
 	checkExamples(t, []example{
 		{tenth.AsType(array.Float32).AsType(array.Float64), "float64 [0.10000000149011612]"},
 		{tenth.Mul(vector[float32](1)).Add(vector(0.0)), "float64 [0.10000000149011612]"},

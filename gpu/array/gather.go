@@ -11,10 +11,9 @@ import (
 // At is NumPy's a[index]. For example, a.At(i, "1:") is a[i, 1:], and a.At(a.Greater(0)) is a[a > 0].
 func (a *Array) At(index ...Index) *Array {
 	return a.then(func() *Array {
-		if needsNoFormula(a) {
-			return a.at(index)
-		}
-		return deriveIndexed(func(x []*Array, index []Index) *Array { return x[0].at(index) }, index, a)
+		return a.at(index).derived(func() (operation, []*Array) {
+			return describeIndexed(func(x []*Array, index []Index) *Array { return x[0].at(index) }, index)
+		}, a)
 	})
 }
 
@@ -29,24 +28,6 @@ func (a *Array) at(index []Index) *Array {
 		return view.gather(s.place, s.rows).Reshape(s.shape()...)
 	}
 	return s.picked().leave(s.table().enter(view).gather(0, s.rows))
-}
-
-// deriveIndexed is derive for an operation on some values and an index, whose arrays become further operands.
-func deriveIndexed(compute func(values []*Array, index []Index) *Array, index []Index, values ...*Array) *Array {
-	index, n := slices.Clone(index), len(values)
-	var places []int
-	for i, item := range index {
-		if a, ok := item.(*Array); ok {
-			values, places, index[i] = append(values, a), append(places, i), nil
-		}
-	}
-	return derive(func(x []*Array) *Array {
-		index := slices.Clone(index)
-		for i, place := range places {
-			index[place] = x[n+i]
-		}
-		return compute(x[:n], index)
-	}, n, values...)
 }
 
 // gather selects positions of an axis, in their row-major order. They must lie from minus its length up to its length.
@@ -113,5 +94,5 @@ func (a *Array) OneHot(n int) *Array {
 	oneHot := func(x []*Array) *Array {
 		return x[0].checkedPositions(n).fromStart(n).ExpandDims(-1).Equal(Arange(count([]int{n}))).as(Float32)
 	}
-	return try(func() *Array { return derive(oneHot, 0, a) })
+	return try(func() *Array { return derive(func() (operation, []*Array) { return oneHot, []*Array{a} }) })
 }

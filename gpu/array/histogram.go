@@ -70,7 +70,8 @@ func (a *Array) WeightedHistogram(weights, edges *Array) *Array {
 		}
 		n := edges.Size() + 1
 		sum := func(x []*Array) *Array { return sumWeights(x[1], x[0], x[0].dtype, n) }
-		return derive(sum, 1, weights, a.binsBetween(edges)).Slice(0, 1, -1)
+		bins := a.binsBetween(edges)
+		return derive(func() (operation, []*Array) { return sum, []*Array{bins} }, weights).Slice(0, 1, -1)
 	})
 }
 

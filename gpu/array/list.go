@@ -48,7 +48,7 @@ func (l List[T]) Append(row T) {
 		l.rows.parts = append(l.rows.parts, uploadBytes(data).Reshape(1, len(data)))
 	})
 	if err != nil {
-		l.rows.fail(failedForGood(located(err)).err)
+		l.rows.fail(failedForGood(err).err)
 	}
 }
 

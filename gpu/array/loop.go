@@ -131,8 +131,8 @@ func (l *loop) runStep() *watch {
 func (l *loop) results() (final, kept []*Array) {
 	kept = make([]*Array, len(l.rows))
 	if l.err != nil {
-		failed := []*Array{failedForGood(l.err)}
-		return slices.Repeat(failed, len(l.state)), slices.Repeat(failed, len(kept))
+		same := []*Array{failedForGood(l.err)}
+		return slices.Repeat(same, len(l.state)), slices.Repeat(same, len(kept))
 	}
 	for i, rows := range l.rows {
 		var parts []*Array

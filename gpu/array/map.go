@@ -98,7 +98,7 @@ func MapAll(kernel any, args ...any) (results []*Array, err error) {
 		}
 	})
 	if f := reflect.ValueOf(kernel); err != nil && f.Kind() == reflect.Func {
-		results = slices.Repeat([]*Array{{err: err}}, countResults(f.Type()))
+		results = slices.Repeat([]*Array{failed(err)}, countResults(f.Type()))
 	}
 	return results, err
 }
@@ -162,8 +162,10 @@ func (m *mapping) take(args []any) {
 			abort.On(a.failure())
 		}
 	}
-	for _, shared := range mutablesIn(args) {
-		abort.On(shared.err)
+	if m.mutables > 0 {
+		for _, shared := range mutablesIn(args) {
+			abort.On(shared.err)
+		}
 	}
 	if spare := m.spare.Swap(nil); spare != nil {
 		m.arguments, m.borrowed = *spare, spare

@@ -86,7 +86,7 @@ func (arg *argument) takeShared(x any) {
 }
 
 func (arg *argument) takeArray(a *Array) {
-	if arg.dtype.isWide() {
+	if a.formula != nil && arg.dtype.isWide() {
 		a = a.widened()
 	}
 	if arg.element.Kind() == reflect.Complex128 && !a.isReal() {

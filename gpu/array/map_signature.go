@@ -20,6 +20,7 @@ type signature struct {
 	// A row holds the results, of which the first few are the targets of the pointers, and then a counter for each list.
 	results         []result
 	pointers, lists int
+	mutables        int // the number of accumulators and lists
 	rowSize         int
 	isDirect        bool // The row is exactly one result, whose numbers are real.
 
@@ -121,6 +122,9 @@ func (s *signature) addParameter(typ reflect.Type) {
 			"of numbers, pointers to those, slices of those, strings, accumulators and lists", len(s.parameters)+1, s.name, typ)
 	}
 	p.elementLayout = layoutOf(p.element)
+	if p.source >= fromCells {
+		s.mutables++
+	}
 	if p.isPointer {
 		s.addResult(p.element)
 		s.pointers++

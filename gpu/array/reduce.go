@@ -11,8 +11,9 @@ import (
 // Sum adds the elements along the given axes, or along all. It adds in blocks, so its error grows slowly with their
 // number. Integers give 64 bits, and the sum of booleans is their count.
 func (a *Array) Sum(axes ...int) *Array {
-	axes = slices.Clone(axes)
-	return a.unary(func(a *Array) *Array { return a.reduce(kernel.Plus, a.dtype.accumulator(), axes) })
+	return a.unaryWith(slices.Clone(axes), func(a *Array, axes []int) *Array {
+		return a.reduce(kernel.Plus, a.dtype.accumulator(), axes)
+	})
 }
 
 // Prod multiplies the elements along the given axes, or along all. Integers give 64 bits.

@@ -14,9 +14,8 @@ import (
 // It fails if the type of a cannot hold every value of the other's type. An untyped array takes the width of the value
 // instead. With reuses the memory of a if the program has no other use for it.
 func (a *Array) With(value Operand, index ...Index) *Array {
-	return a.assign(value, index, func(x []*Array, index []Index) *Array {
-		a := x[0]
-		values := a.assignable(x[1])
+	return a.assign(value, index, func(a, values *Array, index []Index) *Array {
+		values = a.assignable(values)
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
@@ -27,13 +26,16 @@ func (a *Array) With(value Operand, index ...Index) *Array {
 }
 
 // assign applies an operation to a, a value and an index.
-func (a *Array) assign(value Operand, index []Index, f func(values []*Array, index []Index) *Array) *Array {
+func (a *Array) assign(value Operand, index []Index, f func(a, values *Array, index []Index) *Array) *Array {
 	return a.then(func() *Array {
 		values := toArray(value)
-		if needsNoFormula(a, values) {
-			return f([]*Array{a, values}, slices.Clone(index))
+		describe := func() (operation, []*Array) {
+			return describeIndexed(func(x []*Array, index []Index) *Array { return f(x[0], x[1], index) }, index)
 		}
-		return deriveIndexed(f, index, a, values)
+		if needPreparing(a, values) {
+			return derive(describe, a, values)
+		}
+		return f(a, values, slices.Clone(index)).derived(describe, a, values)
 	})
 }
 
@@ -65,8 +67,8 @@ func (a *Array) wholeMask(index []Index) *Array {
 // AddAt returns the array that numpy.add.at(a, index, value) would leave, and does not change a. A position that
 // repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram. It refuses what With does.
 func (a *Array) AddAt(value Operand, index ...Index) *Array {
-	return a.assign(value, index, func(x []*Array, index []Index) *Array {
-		a, values := x[0].pair(x[0].assignable(x[1]))
+	return a.assign(value, index, func(a, values *Array, index []Index) *Array {
+		a, values = a.pair(a.assignable(values))
 		return a.settled().update(index, values.settled(), (*Array).Add, (*Array).addRows)
 	})
 }

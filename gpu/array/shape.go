@@ -28,8 +28,7 @@ func sequence(start, end int) []int {
 
 // Reshape returns the elements in another shape. One length may be -1, which stands for the rest.
 func (a *Array) Reshape(shape ...int) *Array {
-	shape = slices.Clone(shape)
-	return a.unary(func(a *Array) *Array {
+	return a.unaryWith(slices.Clone(shape), func(a *Array, shape []int) *Array {
 		lengths := shape
 		if i := slices.Index(shape, -1); i >= 0 {
 			others := replaced(shape, i)
@@ -102,12 +101,15 @@ func (a *Array) BroadcastTo(shape ...int) *Array {
 // End is a position beyond the end of every axis.
 const End = math.MaxInt32
 
+// A margins holds a number for each end of an axis.
+type margins struct{ axis, start, end int }
+
 // Slice returns the positions from start up to end of one axis. As in Python, a negative position counts from the end,
 // and one beyond the axis is clamped.
 func (a *Array) Slice(axis, start, end int) *Array {
-	return a.unary(func(a *Array) *Array {
-		axis := a.axis(axis)
-		stride := span{start, end, 1}.resolve(a.shape()[axis])
+	return a.unaryWith(margins{axis, start, end}, func(a *Array, m margins) *Array {
+		axis := a.axis(m.axis)
+		stride := span{m.start, m.end, 1}.resolve(a.shape()[axis])
 		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Slice(axis, stride) })
 	})
 }
@@ -130,11 +132,11 @@ func (a *Array) Roll(axis, shift int) *Array {
 
 // Pad adds zeros before and after the elements of an axis.
 func (a *Array) Pad(axis, before, after int) *Array {
-	return a.unary(func(a *Array) *Array {
-		axis := a.axis(axis)
+	return a.unaryWith(margins{axis, before, after}, func(a *Array, m margins) *Array {
+		axis := a.axis(m.axis)
 		padded := a.each(func(t *lazy.Tensor) *lazy.Tensor {
 			zeros := func(n int) *lazy.Tensor { return graph().Zeros(t.DType(), replaced(t.Shape(), axis, n)...) }
-			return lazy.Concat(axis, zeros(before), t, zeros(after))
+			return lazy.Concat(axis, zeros(m.start), t, zeros(m.end))
 		})
 		padded.bounds = a.bounds.union(interval{})
 		return padded
@@ -146,7 +148,14 @@ func joined(arrays []*Array, join operation) *Array {
 		if len(arrays) == 0 {
 			abort.Errorf("there are no arrays to join")
 		}
-		return derive(join, len(arrays), arrays...)
+		for _, a := range arrays {
+			abort.On(a.failure())
+		}
+		describe := func() (operation, []*Array) { return join, nil }
+		if needPreparing(arrays...) {
+			return derive(describe, arrays...)
+		}
+		return join(arrays).derived(describe, arrays...)
 	})
 }
 
