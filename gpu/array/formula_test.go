@@ -69,7 +69,8 @@ func operationsOnSquares(t *testing.T) (names []string, all []func(a, b *array.A
 			}
 			return method.Func.Call(args)[0].Interface().(matrix)
 		}
-		if x := call(array.Eye(2), array.Eye(2)); x.Err() == nil && strings.Contains("float32 complex64", x.DType().String()) {
+		x := call(array.Eye(2), array.Eye(2))
+		if x.Err() == nil && (x.DType() == array.Float32 || x.DType() == array.Complex64) {
 			special[method.Name] = call
 		}
 	}

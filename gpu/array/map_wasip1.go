@@ -14,8 +14,8 @@ import (
 // isDeferred says whether Map returns before its items have run.
 const isDeferred = true
 
-// atExit fails a job that would otherwise succeed, if a Map has failed and no call has returned its error. meshctl makes
-// a module with kernels call it last, because Go has no such hook.
+// atExit fails a job that would otherwise succeed, if a Map has failed and no call has returned its error. meshctl
+// makes a module with kernels call it last, because Go has no such hook.
 //
 //go:wasmexport array_at_exit
 func atExit() {

@@ -75,7 +75,7 @@ static inline int mesh__launch(const mesh_loop *loop, uint32_t times) {
   if (!list) return mesh__fail("the module has no memory to repeat a step; raise --memory");
   uint32_t i = loop->length;
   for (const mesh__recorded *r = loop->last; r; r = r->earlier) list[--i] = r->command;
-  int status = mesh_gpu_v1_launch(list, loop->length, times) != 0;
+  int status = mesh__launch_list(list, loop->length, times);
   free(list);
   return status;
 }

@@ -129,10 +129,17 @@ static inline mesh_command mesh__map_command(mesh__request *r, const mesh_items 
   return (mesh_command){.op = LAUNCH, .flags = items->in_place ? KEEP_ROWS : 0, .params = {(uintptr_t)r}};
 }
 
+// mesh__launch_list runs a list, and returns 0 for success.
+static inline int mesh__launch_list(const mesh_command *list, uint32_t n, uint32_t times) {
+  if (!mesh_gpu_v1_launch(list, n, times)) return 0;
+  *mesh__own_error.text = 0; // A kernel's fault may have the words of an earlier one, and is still the last error.
+  return 1;
+}
+
 static inline int mesh__map(const char *name, mesh_items *items, const mesh_argument *arguments) {
   mesh__request r = mesh__request_for(name, items, arguments);
   mesh_command command = mesh__map_command(&r, items);
-  int status = mesh_gpu_v1_launch(&command, 1, 1) != 0;
+  int status = mesh__launch_list(&command, 1, 1);
   items->found = r.found;
   return status;
 }

@@ -40,7 +40,8 @@ func promoteRow(p *ir.Program, rowSize uint32) {
 	for _, in := range p.Code {
 		if in.Op == ir.Return {
 			for _, f := range fields {
-				if store := access(ir.Store, f); f.isStored {
+				if f.isStored {
+					store := access(ir.Store, f)
 					store.B = f.variable
 					code = append(code, store)
 				}
