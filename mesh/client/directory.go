@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -11,8 +10,6 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"idlemesh/mesh/identity"
 )
 
 // maxFiles bounds the files of an input directory.
@@ -33,7 +30,8 @@ const (
 type Listing struct {
 	// Files are the regular files and the followed links, in the order of a walk.
 	Files []File
-	// Hidden and Keys are the paths that are left out. The latter are private keys, and the homes that hold one.
+	// Hidden and Keys are the paths that are left out because they are known to be no data. The former belong to tools,
+	// as .git does, and the latter are homes of meshctl.
 	Hidden, Keys []string
 }
 
@@ -43,10 +41,15 @@ type File struct {
 	Info fs.FileInfo
 }
 
-var errKey = errors.New("it is a private key, which is never uploaded as data; a job gets its own keys with --secret")
-
-// List returns the contents of an input directory. It fails for a member that it can neither include nor name.
+// List returns the contents of an input directory, which is sent whole or not at all.
+//
+// It leaves out what Skip matches, and what is known to be no data, such as .git or a virtual environment. It fails,
+// and names the paths, if Send and Skip leave open what becomes of a file that git ignores, of a dot file that git does
+// not track, or of a credential. To learn what git ignores and tracks, it runs git.
 func (in Input) List() (Listing, error) {
+	if in.Listing != nil {
+		return *in.Listing, nil
+	}
 	if isHome(in.Dir, ".") {
 		return Listing{}, errors.New("it is a home, whose keys are never uploaded; name a file or a directory in it")
 	}
@@ -54,122 +57,256 @@ func (in Input) List() (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
-	l := lister{in: in}
-	err = l.addDirectory(".", []fs.FileInfo{top})
-	return l.Listing, err
+	l := lister{in: in, sent: map[string]bool{}, undecided: map[string][]string{}}
+	if in.Hidden {
+		in.Send = append(slices.Clip(in.Send), ".*")
+	}
+	if l.send, err = parsePatterns(in.Send); err != nil {
+		return Listing{}, err
+	}
+	if l.skip, err = parsePatterns(in.Skip); err != nil {
+		return Listing{}, err
+	}
+	err = l.addDirectory(member{name: ".", disk: diskPath(in.Dir), isNamed: true}, top)
+	if err == nil {
+		err = l.addLinks()
+	}
+	if err == nil {
+		err = l.refuseUndecided()
+	}
+	if err != nil {
+		return Listing{}, err
+	}
+	return l.Listing, nil
 }
+
+const credentialDoubt = "credentials, which --send takes only by name and without wildcards"
 
 type lister struct {
 	Listing
 	in          Input
+	send, skip  patterns
 	directories int
+	links       []member            // They wait until it is known whether their targets are sent.
+	sent        map[string]bool     // the paths on disk of what the input contains
+	undecided   map[string][]string // names, by the reason for asking
+	buffer      []byte              // for the search for credentials
 }
 
-// addDirectory lists a directory, which is the last of the ancestors.
-func (l *lister) addDirectory(dir string, ancestors []fs.FileInfo) error {
+// A member is a path in an input directory, with what follows from the directories above it.
+type member struct {
+	name      string
+	disk      string // the absolute path with slashes, or empty if the input is not on disk
+	ancestors []fs.FileInfo
+	git       checkout
+
+	isNamed   bool // It is the input itself, or the target of a followed link.
+	isChosen  bool // Send matches it or a directory above it.
+	isSkipped bool // So does Skip.
+	isNoData  bool
+	isAlias   bool // A link leads to it, but it has a place of its own in the input, where it has been decided.
+
+	// If doubt is not empty, the user must decide for that reason. The topmost such path is doubted.
+	doubt, doubted string
+}
+
+// addDirectory lists a directory.
+func (l *lister) addDirectory(dir member, info fs.FileInfo) error {
+	if slices.ContainsFunc(dir.ancestors, func(a fs.FileInfo) bool { return os.SameFile(a, info) }) {
+		return fmt.Errorf("%s is a link to a directory that contains it; remove the link, or pass --skip", dir.name)
+	}
 	l.directories++
 	if l.directories > maxFiles { // Links can reach one directory by exponentially many paths.
 		return fmt.Errorf("more than %d directories", maxFiles)
 	}
-	entries, err := fs.ReadDir(l.in.Dir, dir)
+	entries, err := fs.ReadDir(l.in.Dir, dir.name)
 	if err != nil {
 		return err
 	}
+	dir.ancestors = append(slices.Clip(dir.ancestors), info)
+	isCheckout := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ".git" })
+	if dir.disk != "" && dir.doubt == "" && !dir.isAlias && (dir.isNamed || isCheckout) {
+		if dir.git, err = askGit(dir.disk); err != nil {
+			dir.doubt = fmt.Sprintf("perhaps ignored by git, which has failed (%v)", err)
+		}
+	}
+	l.sent[dir.disk] = l.sent[dir.disk] || !dir.isSkipped && !dir.isNoData
 	for _, e := range entries {
-		if err := l.add(path.Join(dir, e.Name()), e, ancestors); err != nil {
+		if l.isReported(dir) {
+			break
+		}
+		if err := l.add(dir, e); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *lister) add(name string, e fs.DirEntry, ancestors []fs.FileInfo) error {
-	isForeignLink := e.Type() == fs.ModeSymlink && !l.staysInside(name)
-	switch {
-	case isHidden(e.Name()) && !l.in.Hidden:
-		l.Hidden = append(l.Hidden, name)
-		return nil
-	case !utf8.ValidString(name):
-		return fmt.Errorf("%q: the name is not UTF-8: rename the file", name)
-	case isForeignLink && l.in.Links == SkipLinks:
-		return nil
-	case isForeignLink && l.in.Links == RefuseLinks:
-		return fmt.Errorf("%s is a link to a file that is not in the input; "+
-			"pass --links follow to upload such files, or --links skip to leave them out", name)
+// add applies the rules that need only the name of a directory's entry.
+func (l *lister) add(dir member, e fs.DirEntry) error {
+	m := dir
+	m.name, m.isNamed = path.Join(dir.name, e.Name()), false
+	if m.disk != "" {
+		m.disk = path.Join(dir.disk, e.Name())
 	}
-	info, err := fs.Stat(l.in.Dir, name)
+	isTracked := m.git.tracks(m.disk)
+	m.isChosen = m.isChosen || l.send.match(m.name)
+	m.isSkipped = m.isSkipped || l.skip.match(m.name)
+	switch {
+	case l.send.name(m.name) && !l.skip.name(m.name):
+		m.isSkipped, m.isNoData = false, false
+	case m.isAlias:
+		m.isSkipped = m.isSkipped || !l.sent[m.disk]
+	case isNoData(l.in.Dir, m.name, e.Type()):
+		m.isNoData = true
+		if !isTracked && !m.isSkipped && !dir.isNoData {
+			l.Hidden = append(l.Hidden, m.name)
+		}
+	}
+	isLeftOut := m.isSkipped || m.isNoData && !isTracked
+	if isLeftOut && (!e.IsDir() || !l.send.nameBelow(m.name)) {
+		return nil
+	}
+
+	switch {
+	case m.isChosen, m.isAlias, isTracked && !e.IsDir():
+		m.doubt, m.doubted = "", ""
+	case m.doubt != "":
+	case m.git.ignored[m.disk]:
+		m.doubt = "ignored by git"
+	case isUnknownDotFile(e.Name()) && !hubSnapshot.MatchString(m.disk):
+		m.doubt = "hidden"
+	}
+	if m.doubt != "" && !isTracked && m.doubted == "" {
+		m.doubted = m.name
+	}
+	switch {
+	case m.doubt != "" && !e.IsDir() && m.doubted == m.name && isCredentialName(m.name):
+		l.ask(credentialDoubt, m.name)
+		return nil
+	case m.doubt != "" && !e.IsDir():
+		l.ask(m.doubt, m.doubted)
+		return nil
+	case e.Type() == fs.ModeSymlink:
+		l.sent[m.disk] = true
+		l.links = append(l.links, m)
+		return nil
+	}
+	return l.addContent(m)
+}
+
+// addContent applies the rules that need a member's type or bytes.
+func (l *lister) addContent(m member) error {
+	if !utf8.ValidString(m.name) {
+		return fmt.Errorf("%q: the name is not UTF-8: rename the file", m.name)
+	}
+	info, err := fs.Stat(l.in.Dir, m.name)
 	switch {
 	case err != nil:
 		return err
-	case info.IsDir() && isHome(l.in.Dir, name), isKeyFile(l.in.Dir, name, info):
-		l.Keys = append(l.Keys, name)
-	case info.IsDir() && slices.ContainsFunc(ancestors, func(a fs.FileInfo) bool { return os.SameFile(a, info) }):
-		return fmt.Errorf("%s is a link to a directory that contains it; remove the link", name)
+	case info.IsDir() && isHome(l.in.Dir, m.name):
+		l.Keys = append(l.Keys, m.name)
+		return nil
 	case info.IsDir():
-		return l.addDirectory(name, append(ancestors, info))
+		return l.addDirectory(m, info)
 	case !info.Mode().IsRegular():
-		return fmt.Errorf("%s is not a regular file; write its data to one, or move it away", name)
+		return fmt.Errorf("%s is not a regular file; write its data to one, or pass --skip", m.name)
 	case len(l.Files) == maxFiles:
 		return fmt.Errorf("more than %d files", maxFiles)
+	}
+	isSecret, err := l.isCredential(m, info.Size())
+	switch {
+	case err != nil:
+		return err
+	case isSecret && isKeyFile(l.in.Dir, m.name, info):
+		l.ask("keys of an account or a node, which can only be skipped", m.name)
+	case isSecret && !m.isAlias && !l.send.name(m.name):
+		l.ask(credentialDoubt, m.name)
 	default:
-		l.Files = append(l.Files, File{name, info})
+		l.sent[m.disk] = true
+		l.Files = append(l.Files, File{m.name, info})
 	}
 	return nil
 }
 
-func isHidden(name string) bool { return strings.HasPrefix(name, ".") }
+// addLinks lists the targets of the links, and restores the order of a walk.
+func (l *lister) addLinks() error {
+	for i := 0; i < len(l.links); i++ { // A target may have further links.
+		m := l.links[i]
+		target := resolve(m.disk)
+		m.isAlias = target != "" && l.sent[target]
+		isForeign := !m.isAlias && !isInStore(m.disk, target) && !l.send.name(m.name)
+		switch {
+		case isForeign && l.in.Links == SkipLinks:
+			continue
+		case isForeign && l.in.Links == RefuseLinks:
+			l.ask("links to files that are not in the input, which need --links follow or --links skip", m.name)
+			continue
+		}
+		m.disk, m.isNamed = target, true
+		if err := l.addContent(m); err != nil {
+			return err
+		}
+	}
+	if len(l.links) > 0 {
+		slices.SortFunc(l.Files, func(a, b File) int {
+			return strings.Compare(strings.ReplaceAll(a.Path, "/", "\x00"), strings.ReplaceAll(b.Path, "/", "\x00"))
+		})
+	}
+	return nil
+}
 
-// staysInside reports whether a link ends at something that the input contains without it.
-func (l *lister) staysInside(link string) bool {
-	top, err := l.in.Dir.Open(".")
+// ask notes a path that needs the user's decision.
+func (l *lister) ask(reason, name string) { l.undecided[reason] = append(l.undecided[reason], name) }
+
+// isReported reports whether the refusal already names a directory, so that the rest of it need not be read.
+func (l *lister) isReported(dir member) bool {
+	names := l.undecided[dir.doubt]
+	return len(names) > 0 && names[len(names)-1] == dir.doubted
+}
+
+func (l *lister) refuseUndecided() error {
+	const maxNamed = 12
+	var parts []string
+	for reason, names := range l.undecided {
+		list := strings.Join(names[:min(len(names), maxNamed)], ", ")
+		if len(names) > maxNamed {
+			list += fmt.Sprintf(" and %d more", len(names)-maxNamed)
+		}
+		parts = append(parts, reason+": "+list)
+	}
+	if parts == nil {
+		return nil
+	}
+	slices.Sort(parts)
+	return fmt.Errorf("decide with --send PATTERN or --skip PATTERN what to upload; %s", strings.Join(parts, "; "))
+}
+
+// diskPath returns where a file system is on disk, or "" if it is not.
+func diskPath(fsys fs.FS) string {
+	top, err := fsys.Open(".")
 	if err != nil {
-		return false
+		return ""
 	}
 	defer top.Close()
 	onDisk, ok := top.(*os.File)
 	if !ok {
-		return false
+		return ""
 	}
-	dir, errDir := realPath(onDisk.Name())
-	target, errTarget := realPath(filepath.Join(dir, link))
-	relative, errRelative := filepath.Rel(dir, target)
-	if errors.Join(errDir, errTarget, errRelative) != nil || !filepath.IsLocal(relative) {
-		return false
-	}
-	for p := filepath.ToSlash(relative); p != "."; p = path.Dir(p) {
-		if isHidden(path.Base(p)) && !l.in.Hidden || isHome(l.in.Dir, p) {
-			return false
-		}
-	}
-	return true
+	return resolve(onDisk.Name())
 }
 
-func realPath(name string) (string, error) {
+// resolve returns an absolute path with slashes and without links, or "" if there is none.
+func resolve(name string) string {
+	if name == "" {
+		return ""
+	}
 	name, err := filepath.Abs(name)
-	if err != nil {
-		return "", err
+	if err == nil {
+		name, err = filepath.EvalSymlinks(name)
 	}
-	return filepath.EvalSymlinks(name)
-}
-
-// isHome reports whether a directory holds an account's key under the name that a home gives it.
-func isHome(fsys fs.FS, dir string) bool {
-	name := path.Join(dir, "key")
-	info, err := fs.Stat(fsys, name)
-	return err == nil && isKeyFile(fsys, name, info)
-}
-
-func isKeyFile(fsys fs.FS, name string, info fs.FileInfo) bool {
-	return info.Mode().IsRegular() && identity.MayBeKeyFile(info.Size()) &&
-		isKey(func() (io.ReadCloser, error) { return fsys.Open(name) })
-}
-
-// isKey reports whether a file is a private key. A file that cannot be read fails later, when it is uploaded.
-func isKey(open func() (io.ReadCloser, error)) bool {
-	r, err := open()
 	if err != nil {
-		return false
+		return ""
 	}
-	defer r.Close()
-	return identity.IsKeyFile(r)
+	return filepath.ToSlash(name)
 }

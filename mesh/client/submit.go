@@ -113,9 +113,15 @@ type Input struct {
 	Open func() (io.ReadCloser, error)
 	// Dir makes the input a directory instead of a file. List says what of it is uploaded.
 	Dir fs.FS
-	// Hidden includes the members of Dir whose names start with a dot.
+	// Send and Skip decide about the members of Dir, by patterns as in .gitignore. Skip leaves out whatever it matches.
+	// Send admits ignored files and dot files. A pattern of Send without wildcards also overrides a wider one of Skip,
+	// and admits the credential, the link or the tool's directory that it names.
+	Send, Skip []string
+	// Hidden adds the pattern ".*" to Send.
 	Hidden bool
 	Links  Links
+	// Listing, if not nil, is a result of List, which the upload then need not repeat.
+	Listing *Listing
 	// Public stores the input unencrypted, once for all tenants. Anyone who knows its hash can then read it, and
 	// providers that have it cached are preferred.
 	Public bool

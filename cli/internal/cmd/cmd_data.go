@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/jobspec"
 	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/term"
@@ -40,7 +40,12 @@ func (t commands) dataCommand() *cli.Command {
 		return append([]cli.Flag{
 			&cli.StringFlag{Name: "region", Usage: "Stage the data in `REGION`"},
 			&cli.BoolFlag{Name: "public", Usage: "Store the data unencrypted, once for all tenants"},
-			&cli.BoolFlag{Name: "hidden", Usage: "Also upload the files whose names start with a dot"},
+			&cli.StringSliceFlag{
+				Name:  "send",
+				Usage: "Upload the ignored and hidden files that match `PATTERN`, and a credential that it names (repeatable)",
+			},
+			&cli.StringSliceFlag{Name: "skip", Usage: "Leave out the files that match `PATTERN` (repeatable)"},
+			&cli.BoolFlag{Name: "hidden", Usage: "Short for --send '.*'"},
 			&cli.StringFlag{Name: "links", Usage: "`ACTION` for a symbolic link that leaves the directory: follow or skip"},
 			&cli.StringFlag{Name: "retention", Usage: "`TIME` for which the gateways keep the data (default: 168h)"},
 		}, more...)
@@ -80,8 +85,10 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 				jobspec.Setting{Option: name, Text: c.String(name), Where: where + ": --" + name})
 		}
 	}
-	if path == term.StdinName {
-		return client.Request{}, term.Usage("", "%s: stdin cannot be staged; write it to a file first", where)
+	for _, name := range []string{"send", "skip"} {
+		for _, pattern := range c.StringSlice(name) {
+			settings = append(settings, jobspec.Setting{Option: name, Text: pattern, Where: where + ": --" + name})
+		}
 	}
 	settings, err := expandModels(c, settings)
 	if err != nil {
@@ -95,11 +102,14 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 	if err != nil {
 		return client.Request{}, err
 	}
+	if err := o.Pipe(t.In); err != nil {
+		return client.Request{}, err
+	}
 	r := o.Request
-	if err := jobspec.CheckDirectories(t.Terminal, r.Inputs); err != nil {
+	if err := jobspec.ListDirectories(t.Terminal, r.Inputs); err != nil {
 		return r, err
 	}
-	size, err := inputSize(path, r.Inputs[0])
+	size, err := inputSize(r.Inputs[0])
 	// A custom section with a random name makes the module unique, so that `data rm` can delete it.
 	r.Module = []byte(emptyModule + "\x00\x11\x10" + rand.Text()[:16])
 	r.Name, r.Expires, r.Limits.Wall = filepath.Base(path), 10*time.Minute, 60_000
@@ -109,13 +119,13 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 	return r, err
 }
 
-func inputSize(path string, in client.Input) (size int64, err error) {
+func inputSize(in client.Input) (size int64, err error) {
 	if in.Dir == nil {
-		info, err := os.Stat(path)
+		file, err := fitting.SectionOf(in.Open)
 		if err != nil {
 			return 0, err
 		}
-		return info.Size(), nil
+		return file.Size(), nil
 	}
 	listing, err := in.List()
 	for _, f := range listing.Files {

@@ -61,7 +61,7 @@ func (t commands) resolveSubmission(c *cli.Context) (submission, error) {
 	if err := s.Pipe(t.In); err != nil {
 		return s, err
 	}
-	if err := jobspec.CheckDirectories(t.Terminal, s.Inputs); err != nil {
+	if err := jobspec.ListDirectories(t.Terminal, s.Inputs); err != nil {
 		return s, err
 	}
 	return s, s.Check(t.Terminal)

@@ -120,7 +120,7 @@ func (w *world) writeFiles() {
 		"chat.wasm":  emptyModule + string(section) + protocol.Signature,
 		"empty.wasm": emptyModule, "probe.wasm": string(proctest.Probe(w)),
 		"job.yaml": "module: empty.wasm\ninput: {data: data}\nshards: 1\ntimeout: 2h\n", "more.yaml": "label: {k: v}\n",
-		"data/text.txt": "café", "data/.hidden": "dot", "secret": "one", "pod/token": "token",
+		"data/text.txt": "café", "dotted/.hidden": "dot", "dotted/more.txt": "", "secret": "one", "pod/token": "token",
 		"linked/text.txt": "text", "policy.yaml": "floor: \"0.07\"\n",
 		"items.csv": "text,other\ncafé,tea\n", "sounds/silence.wav": pcmHeader + strings.Repeat("\x00", 3200),
 		"pods.csv":  "creation_time,scheduled_time,deletion_time,num_gpu\n0,0,600,1\n900,900,1500,1\n86400,86400,87000,1\n",

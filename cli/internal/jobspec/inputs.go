@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"idlemesh/cli/internal/fitting"
@@ -13,7 +14,7 @@ import (
 	"idlemesh/mesh/client"
 )
 
-// maxPiped limits an input from stdin, which is held in memory.
+// maxPiped limits an input from a pipe, which is held in memory.
 const maxPiped = 1 << 30
 
 func setInput(d *Options, s Setting) error {
@@ -32,7 +33,7 @@ func setInput(d *Options, s Setting) error {
 		}
 	}
 	in := client.Input{Name: name}
-	if path == term.StdinName {
+	if path == term.StdinName || path == "/dev/stdin" && !isRegular(path) {
 		d.Inputs = append(d.Inputs, in) // The Pipe method reads this input's contents from stdin later.
 		return d.TakeStdin()
 	}
@@ -52,9 +53,47 @@ func setInput(d *Options, s Setting) error {
 	case info.Mode().IsRegular():
 		in.Open = func() (io.ReadCloser, error) { return os.Open(path) }
 	default:
-		return fmt.Errorf("%s: not a regular file or directory", path)
+		data, err := readPipe(path)
+		if err != nil {
+			return fmt.Errorf("%s: %v: write it to a file first", path, term.PlainError(err))
+		}
+		in.Open = inMemory(data)
 	}
 	d.Inputs = append(d.Inputs, in)
+	return nil
+}
+
+func isRegular(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
+}
+
+func readPipe(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return term.ReadAll(f, maxPiped)
+}
+
+// A memoryFile can seek, which the checks of a model's inputs need.
+type memoryFile struct{ *bytes.Reader }
+
+func (memoryFile) Close() error { return nil }
+
+// inMemory returns the Open function of an input with the given content.
+func inMemory(data []byte) func() (io.ReadCloser, error) {
+	return func() (io.ReadCloser, error) { return memoryFile{bytes.NewReader(data)}, nil }
+}
+
+func setSend(d *Options, s Setting) error {
+	d.send = append(d.send, s.Text)
+	return nil
+}
+
+func setSkip(d *Options, s Setting) error {
+	d.skip = append(d.skip, s.Text)
 	return nil
 }
 
@@ -67,9 +106,10 @@ func setLinks(d *Options, s Setting) error {
 	return nil
 }
 
-// CheckDirectories refuses an input directory that cannot be uploaded, and names what the others leave out.
-func CheckDirectories(t term.Terminal, inputs []client.Input) error {
-	for _, in := range inputs {
+// ListDirectories sets the listing of each input directory, and names what it leaves out. It refuses a directory that
+// cannot be uploaded whole.
+func ListDirectories(t term.Terminal, inputs []client.Input) error {
+	for i, in := range inputs {
 		if in.Dir == nil {
 			continue
 		}
@@ -77,12 +117,9 @@ func CheckDirectories(t term.Terminal, inputs []client.Input) error {
 		if err != nil {
 			return term.Usage("", "input %s: %v", in.Name, err)
 		}
-		if len(listing.Hidden) > 0 {
-			t.State("input", fmt.Sprintf("%s: left out the hidden %s · to upload such files, add --hidden",
-				in.Name, someOf(listing.Hidden)))
-		}
-		if len(listing.Keys) > 0 {
-			t.State("input", fmt.Sprintf("%s: left out %s, because keys are never uploaded", in.Name, someOf(listing.Keys)))
+		inputs[i].Listing = &listing
+		if names := slices.Concat(listing.Keys, listing.Hidden); len(names) > 0 {
+			t.State("input", fmt.Sprintf("%s: left out what is no data: %s", in.Name, someOf(names)))
 		}
 	}
 	return nil
@@ -118,7 +155,7 @@ func (d *Options) Pipe(in io.Reader) error {
 		if err != nil {
 			return term.Usage("", "submit: input %s: stdin: %v: write it to a file first", x.Name, err)
 		}
-		d.Inputs[i].Open = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil }
+		d.Inputs[i].Open = inMemory(b)
 	}
 	return d.applyEncodings()
 }

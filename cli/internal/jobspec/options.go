@@ -66,6 +66,7 @@ type Options struct {
 	hasPreemptions   bool           // whether --max-preemptions is set
 	public           bool           // whether all inputs are public
 	hidden           bool           // whether input directories include their hidden files
+	send, skip       []string       // patterns for input directories
 	links            client.Links   // of input directories
 	stdin            bool           // whether stdin is already in use
 	passesStdin      bool           // whether the module reads this command's stdin
@@ -85,7 +86,16 @@ var Known = [...]option{
 		Many: true, keyed: true,
 	},
 	{
-		Name: "hidden", Usage: "Also upload the files of input directories whose names start with a dot",
+		Name: "send", set: setSend, Many: true,
+		Usage: "Upload the ignored and hidden files of input directories that match `PATTERN`, " +
+			"and a credential that it names (repeatable)",
+	},
+	{
+		Name: "skip", set: setSkip, Many: true,
+		Usage: "Leave out the files of input directories that match `PATTERN` (repeatable)",
+	},
+	{
+		Name: "hidden", Usage: "Short for --send '.*'",
 		set: boolSetter(func(d *Options) *bool { return &d.hidden }), Alone: true,
 	},
 	{
@@ -307,6 +317,8 @@ func Read(settings []Setting) (*Options, error) {
 	}
 	for i := range d.Inputs {
 		d.Inputs[i].Public = d.public
+		d.Inputs[i].Send = d.send
+		d.Inputs[i].Skip = d.skip
 		d.Inputs[i].Hidden = d.hidden
 		d.Inputs[i].Links = d.links
 	}

@@ -55,6 +55,8 @@ class SubmitOptions(JobOptions, total=False):
     """The options of a job that runs any module."""
 
     encoding: Mapping[str, str]
+    send: str | Sequence[str]
+    skip: str | Sequence[str]
     hidden: bool
     links: Literal["follow", "skip"]
     shards: int
