@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -31,7 +32,7 @@ type Example struct {
 	chat             *conversation
 	pair             *preference
 	unusedPreference bool
-	unusedKeys       *[]string // nil if there are none; the pointer keeps Example comparable
+	unusedKeys       *[]unusedKey // nil if there are none; the pointer keeps Example comparable
 }
 
 const (
@@ -74,7 +75,8 @@ func parse(line []byte) (e Example, err error) {
 	if bytes.HasPrefix(bytes.TrimSpace(line), []byte("[")) {
 		return e, errors.New("this is a JSON array; write one object on each line, as jq -c '.[]' does")
 	}
-	if err := json.Unmarshal(line, &fields); err != nil {
+	// Version 1 would drop a repeated key, and replace half of a surrogate pair.
+	if err := jsonv2.Unmarshal(line, &fields); err != nil {
 		return e, fmt.Errorf("not a JSON object (%v); %s on each line", err, formats)
 	}
 	// Tools that export tables write null for the columns of other rows, and for missing values.
@@ -86,7 +88,7 @@ func parse(line []byte) (e Example, err error) {
 		keys = append(keys, "prompt")
 	}
 	if len(keys) > 0 {
-		e.unusedKeys = &keys
+		e.unusedKeys = new(classify(keys, fields))
 	}
 	return e, err
 }

@@ -1,9 +1,12 @@
 package dataset
 
 import (
+	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // reads reports whether a key of the example's line is used. A preference that is not used has a warning of its own.
@@ -21,9 +24,88 @@ func (l Example) reads(key string) bool {
 	return strings.EqualFold(key, "prompt") || isCompletion(key)
 }
 
+// An unusedKey is a key of an example that training does not read.
+type unusedKey struct {
+	name      string
+	isContent bool
+}
+
+// contentKeys are where common formats keep a part of the example itself, so even a short text there is no label.
+var contentKeys = []string{
+	"system", "instruction", "input", "context", "question", "history", "prompt", "tools", "chosen", "rejected",
+	"choices", "options", "messages.tool_calls", "messages.reasoning_content", "messages.reasoning", "messages.thinking",
+}
+
+// classify says of each unused key of a line whether it has content.
+func classify(unused []string, fields map[string]json.RawMessage) (keys []unusedKey) {
+	var used []string
+	for name, value := range fields {
+		if !slices.Contains(unused, name) {
+			used = append(used, stringsIn(value)...)
+		}
+	}
+	for _, name := range unused {
+		keys = append(keys, unusedKey{name, hasContent(name, fields[name], used)})
+	}
+	return keys
+}
+
+// hasContent reports whether a key's value has a text that is neither a label nor a part of the used ones.
+func hasContent(key string, value json.RawMessage, used []string) bool {
+	mayBeLabel := !slices.Contains(contentKeys, strings.ToLower(key))
+	return slices.ContainsFunc(stringsIn(value), func(text string) bool {
+		text = strings.TrimSpace(text)
+		if isLabel(text) { // So short a text may occur in another by chance.
+			return text != "" && !mayBeLabel && !slices.Contains(used, text)
+		}
+		return !slices.ContainsFunc(used, func(other string) bool { return strings.Contains(other, text) })
+	})
+}
+
+// isLabel reports whether a text is a few words, or one word of ASCII such as an ID, a hash or a URL.
+func isLabel(text string) bool {
+	const maxWords, maxLabelBytes, maxIDBytes = 4, 40, 256
+	if !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > unicode.MaxASCII }) {
+		return len(text) <= maxIDBytes
+	}
+	return len(text) <= maxLabelBytes && len(strings.Fields(text)) <= maxWords
+}
+
+// stringsIn returns the strings in a JSON value, without the names of its members.
+func stringsIn(value json.RawMessage) (texts []string) {
+	d := jsontext.NewDecoder(bytes.NewBuffer(value))
+	for token, err := d.ReadToken(); err == nil; token, err = d.ReadToken() {
+		parent, position := d.StackIndex(d.StackDepth())
+		if token.Kind() == jsontext.KindString && (parent != jsontext.KindBeginObject || position%2 == 0) {
+			texts = append(texts, token.String())
+		}
+	}
+	return texts
+}
+
 // UnusedKeys returns the keys of an example that training does not use. They include the tools and the keys of
 // messages, as in "messages.name", if the model's chat template never mentions them.
-func (e *Encoder) UnusedKeys(example Example) (keys []string) {
+func (e *Encoder) UnusedKeys(example Example) []string {
+	return e.unusedNames(example, func(unusedKey) bool { return true })
+}
+
+// UnusedContent returns those of the UnusedKeys without which the example teaches something else. Numbers, IDs, short
+// labels and copies of a used text are no content.
+func (e *Encoder) UnusedContent(example Example) []string {
+	return e.unusedNames(example, func(key unusedKey) bool { return key.isContent })
+}
+
+func (e *Encoder) unusedNames(example Example, isWanted func(unusedKey) bool) (names []string) {
+	for _, key := range e.unused(example) {
+		if isWanted(key) {
+			names = append(names, key.name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func (e *Encoder) unused(example Example) (keys []unusedKey) {
 	if example.unusedKeys != nil {
 		keys = slices.Clone(*example.unusedKeys)
 	}
@@ -39,18 +121,17 @@ func (e *Encoder) UnusedKeys(example Example) (keys []string) {
 			continue
 		}
 		if c.tools != nil && !isMentioned("tools") {
-			keys = append(keys, "tools")
+			keys = append(keys, unusedKey{"tools", true})
 		}
 		for _, m := range c.messages {
 			for key, value := range m {
 				if key != "role" && key != "content" && key != "weight" && string(value) != "null" && !isMentioned(key) {
-					keys = append(keys, "messages."+key)
+					keys = append(keys, unusedKey{"messages." + key, hasContent("messages."+key, value, nil)})
 				}
 			}
 		}
 	}
-	slices.Sort(keys)
-	return slices.Compact(keys)
+	return keys
 }
 
 // omits reports whether a line's prompt is a text that would be lost, because the pair's own conversations replace it

@@ -10,13 +10,6 @@ import (
 	"idlemesh/gpu/model/train/dataset"
 )
 
-// contentKeys are the keys under which common formats keep a part of an example itself. Training without such a part
-// teaches something else. Any other key is taken for metadata, such as an ID or a score.
-var contentKeys = []string{
-	"system", "instruction", "input", "context", "question", "history", "prompt", "tools", "chosen", "rejected",
-	"messages.tool_calls", "messages.reasoning_content", "messages.reasoning", "messages.thinking",
-}
-
 // checkUnusedData refuses content that training would not use, unless -ignore names it. It warns of other unused keys.
 func (r *Run) checkUnusedData() error {
 	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
@@ -25,15 +18,16 @@ func (r *Run) checkUnusedData() error {
 	conversations := false
 	for _, e := range slices.Concat(r.train.examples, r.validation.examples) {
 		conversations = conversations || e.HasMessages()
-		keys := encoder.UnusedKeys(e)
+		keys, contentKeys := encoder.UnusedKeys(e), encoder.UnusedContent(e)
 		if e.HasUnusedPreference() {
 			keys = append(keys, "chosen", "rejected")
+			contentKeys = append(contentKeys, "chosen", "rejected")
 		}
 		var ofContent, others []string
 		for _, key := range keys {
 			switch {
 			case slices.Contains(ignored, key):
-			case slices.Contains(contentKeys, strings.ToLower(key)):
+			case slices.Contains(contentKeys, key):
 				ofContent = append(ofContent, key)
 			default:
 				others = append(others, key)
@@ -93,6 +87,8 @@ func (r *Run) encodeExamples(context int) error {
 		return fmt.Errorf("no example has a reply within its first %d tokens; raise -length", limit)
 	case r.train.sequences == nil:
 		return errors.New("no example has a reply to train on")
+	case skipped > 0 && encoder.Truncated == 0:
+		return fmt.Errorf("%d of %d examples have no reply to train on; remove them", skipped, total)
 	case encoder.Truncated > 0:
 		r.warnf("%d of %d examples exceed -length %d: %d truncated and %d skipped",
 			encoder.Truncated, total, limit, encoder.Truncated-skipped, skipped)
