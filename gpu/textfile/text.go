@@ -32,16 +32,20 @@ var (
 // invalid in the text's encoding stay invalid.
 func NewReader(r io.Reader, e encoding.Encoding) io.Reader {
 	buffered := bufio.NewReaderSize(r, bufferSize)
+	start, _ := buffered.Peek(2) // Reading reports an error.
+	return &lineFeedReader{from: transform.NewReader(buffered, newDecoder(start, e))}
+}
+
+// newDecoder returns the decoder for a text that starts with the given bytes.
+func newDecoder(start []byte, e encoding.Encoding) transform.Transformer {
 	var fallback transform.Transformer = transform.Nop
 	if e != nil {
 		fallback = e.NewDecoder()
 	}
-	decoder := unicode.BOMOverride(fallback)
-	// The marks of UTF-16 start with 0xFE or 0xFF. A text in UTF-8 may have replacement characters of its own.
-	if first, _ := buffered.Peek(1); e != nil || bytes.Compare(first, []byte{0xfe}) >= 0 {
-		decoder = transform.Chain(decoder, invalidMarker{})
+	if e == nil && !hasUTF16Mark(start) { // A text in UTF-8 may have replacement characters of its own.
+		return unicode.BOMOverride(fallback)
 	}
-	return &lineFeedReader{from: transform.NewReader(buffered, decoder)}
+	return transform.Chain(unicode.BOMOverride(fallback), invalidMarker{})
 }
 
 // An invalidMarker turns the replacement characters that a decoder has written into invalid UTF-8, because the
@@ -52,20 +56,54 @@ func (invalidMarker) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err
 	return transform.Nop.Transform(dst, bytes.ReplaceAll(src, []byte("\ufffd"), []byte("\xff\xff\xff")), atEOF)
 }
 
-// Decode returns a whole text as NewReader does. Its error names the first line that is not UTF-8.
+// Decode returns a whole text as NewReader does, but never applies the encoding to a text that is UTF-8 already. Its
+// error names the first line that is not UTF-8.
 func Decode(b []byte, e encoding.Encoding) ([]byte, error) {
+	if e != nil && isUTF8(b) {
+		e = nil
+	}
 	text := bytes.NewBuffer(make([]byte, 0, len(b)+bytes.MinRead))
 	if _, err := text.ReadFrom(NewReader(bytes.NewReader(b), e)); err != nil {
 		return nil, err
 	}
-	number := 0
-	for line := range bytes.Lines(text.Bytes()) {
-		number++
-		if !utf8.Valid(line) {
-			return nil, fmt.Errorf("line %d: %w", number, ErrEncoding)
-		}
+	if err := checkLines(text.Bytes()); err != nil {
+		return nil, err
 	}
 	return text.Bytes(), nil
+}
+
+// Convert returns a file in UTF-8, with its own line ends. A file that is UTF-8 already or no text stays as it is.
+func Convert(b []byte, e encoding.Encoding) ([]byte, error) {
+	if isUTF8(b) || hasSignature(b) {
+		return b, nil
+	}
+	text, _, err := transform.Bytes(newDecoder(b, e), b)
+	switch {
+	case err != nil:
+		return nil, err
+	case IsBinary(b) && (bytes.IndexByte(b, 0) < 0 || bytes.IndexByte(text, 0) >= 0 || !utf8.Valid(text)):
+		return b, nil // Otherwise the encoding explains the zero bytes, as UTF-16 does.
+	case hasLoneZero(text):
+		return nil, ErrBinary
+	}
+	return text, checkLines(text)
+}
+
+// isUTF8 reports whether a text is valid UTF-8. ASCII with zero bytes or escapes does not count, because it may be
+// UTF-16 or ISO-2022-JP. The other encodings leave it as it is.
+func isUTF8(b []byte) bool {
+	return utf8.Valid(b) && (utf8.RuneCount(b) < len(b) || !bytes.ContainsAny(b, "\x00\x1b"))
+}
+
+func checkLines(text []byte) error {
+	number := 0
+	for line := range bytes.Lines(text) {
+		number++
+		if !utf8.Valid(line) {
+			return fmt.Errorf("line %d: %w", number, ErrEncoding)
+		}
+	}
+	return nil
 }
 
 // A lineFeedReader replaces CR and CRLF with LF, and fails from the first zero byte on.

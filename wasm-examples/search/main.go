@@ -1,10 +1,9 @@
 // Search prints the passages in a directory of text files that best match a question.
 //
-// The job input named "corpus" is the directory, and the command-line arguments form the question.
+// The job input named "corpus" is the directory or a single file, and the command-line arguments form the question.
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -36,7 +35,11 @@ func main() {
 
 func run(question string, k int) error {
 	x := passage.NewIndex()
-	if err := indexFiles(x, os.DirFS("/in/corpus")); err != nil {
+	corpus, top := os.DirFS("/in/corpus"), "."
+	if info, err := os.Stat("/in/corpus"); err == nil && !info.IsDir() {
+		corpus, top = os.DirFS("/in"), "corpus"
+	}
+	if err := indexFiles(x, corpus, top); err != nil {
 		return err
 	}
 	hits, err := x.Search(guest.Device{}, question, k, func(done int) {
@@ -60,9 +63,9 @@ func run(question string, k int) error {
 }
 
 // indexFiles adds every file of the corpus to the index.
-func indexFiles(x *passage.Index, corpus fs.FS) error {
+func indexFiles(x *passage.Index, corpus fs.FS, top string) error {
 	var names []string
-	err := fs.WalkDir(corpus, ".", func(name string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(corpus, top, func(name string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
 			names = append(names, name)
 		}
@@ -80,15 +83,15 @@ func indexFiles(x *passage.Index, corpus fs.FS) error {
 		if err != nil {
 			return err
 		}
-		text, err := textfile.Decode(data, nil)
-		switch {
-		case errors.Is(err, textfile.ErrBinary):
+		if textfile.IsBinary(data) {
 			binary = append(binary, name)
-		case err != nil:
-			return fmt.Errorf("%s: %w", name, err)
-		default:
-			x.Add(name, unsafe.String(unsafe.SliceData(text), len(text))) // Nothing changes the text, so it needs no copy.
+			continue
 		}
+		text, err := textfile.Decode(textfile.FillHoles(data), nil)
+		if err != nil {
+			return fmt.Errorf("%s: %w, or leave it out with --skip", name, err)
+		}
+		x.Add(name, unsafe.String(unsafe.SliceData(text), len(text))) // Nothing changes the text, so it needs no copy.
 	}
 	if len(binary) > 0 {
 		const maxNamed = 8

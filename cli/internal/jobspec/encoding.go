@@ -44,7 +44,7 @@ func (d *Options) applyEncodings() error {
 		if err != nil {
 			return term.Usage("", "submit: --encoding: input %s: %v", name, err)
 		}
-		in.Open = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(text)), nil }
+		in.Open = inMemory(text)
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func convert(f io.ReadCloser, e encoding.Encoding) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return textfile.Decode(data, e)
+	return textfile.Convert(data, e)
 }
 
 // A convertedDir has a directory's texts in UTF-8, and its other files as they are.
@@ -78,10 +78,10 @@ func (d convertedDir) Open(name string) (fs.File, error) {
 		return nil, err
 	}
 	text, err := convert(f, d.encoding)
-	if err == textfile.ErrBinary {
-		return d.dir.Open(name)
+	if err != nil {
+		return nil, fmt.Errorf("--encoding: %s: %w", name, err)
 	}
-	return convertedFile{bytes.NewReader(text), info}, err
+	return convertedFile{bytes.NewReader(text), info}, nil
 }
 
 func (d convertedDir) Stat(name string) (fs.FileInfo, error) {
