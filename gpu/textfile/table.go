@@ -19,6 +19,8 @@ const (
 	MaxTitleRows = 10
 	// Separators lists the separators in order of precedence. Commas and spaces come last, because cells contain them.
 	Separators = "\t;|, "
+	// NoSeparator is the Separator of a single column, whose cells may contain any of the others. It is a noncharacter.
+	NoSeparator = '\uffff'
 )
 
 // ErrQuotes is the error of a row whose quotes do not match.
@@ -30,12 +32,17 @@ type Table struct {
 	Separator rune
 	// Line is the number of lines that have been read.
 	Line int
+	// IsUnquoted makes quotes ordinary characters, and KeepsSpace leaves the space around cells.
+	IsUnquoted, KeepsSpace bool
+
+	keepsBlanks bool // a blank line between rows is a missing value
+	blanks      int  // how many of those come before the unread lines
 
 	text   *bufio.Reader
-	unread []string // lines that followed a malformed row, the next one last
+	unread []string // lines that have been read ahead, the next one last
 }
 
-// A Row has cells without surrounding space. A malformed row has an error instead.
+// A Row has cells, by default without surrounding space. A malformed row has an error instead.
 type Row struct {
 	Line  int // on which the row starts
 	Raw   string
@@ -94,30 +101,55 @@ func (t *Table) Preview(separator rune, n int) (rows []Row) {
 	return rows
 }
 
-// Next returns the next row that is not blank, or io.EOF. A row is blank if it has only empty cells, unless it is the
-// "" that stands for a missing value in a single column. After a malformed row, Next continues on the following line,
-// so that an unclosed quote does not swallow the rest of the file.
+// ExpectOneColumn makes a blank line between rows a row with a missing value, because spreadsheets write one so. The
+// exception is a file with a blank line after every row, which Python's csv writes to a text file on Windows.
+func (t *Table) ExpectOneColumn() {
+	rows := strings.Trim(t.Sample(), "\n")
+	isDoubleSpaced := strings.Count(rows, "\n") == 2*strings.Count(rows, "\n\n") && !strings.Contains(rows, "\n\n\n")
+	isCut := t.text.Buffered() == bufferSize
+	t.keepsBlanks = !isDoubleSpaced || !isCut && !strings.HasSuffix(t.Sample(), "\n\n")
+}
+
+// Next returns the next row, or io.EOF. It passes blank lines, but not a row of empty cells, which stands for missing
+// values. After a malformed row, Next continues on the following line, so that an unclosed quote does not swallow the
+// rest of the file.
 func (t *Table) Next() (Row, error) {
-	for {
-		first, err := t.readLine()
-		if err != nil {
-			return Row{}, err
-		}
-		r := Row{Line: t.Line, Raw: first}
-		if strings.Contains(first, `"`) {
-			err = t.parseQuoted(&r)
-		} else if t.Separator == ' ' {
-			r.Cells = strings.Fields(first)
-		} else {
-			r.Cells = strings.Split(first, string(t.Separator))
-		}
+	if t.blanks > 0 {
+		t.blanks--
+		return Row{Line: t.Line - t.blanks, Raw: "\n", Cells: []string{""}}, nil
+	}
+	blanks := 0
+	line, err := t.readLine()
+	for ; err == nil && t.isBlank(line); line, err = t.readLine() {
+		blanks++
+	}
+	if err != nil {
+		return Row{}, err
+	}
+	if blanks > 0 && t.keepsBlanks {
+		t.unread, t.blanks = append(t.unread, line), blanks
+		t.Line--
+		return t.Next()
+	}
+	r := Row{Line: t.Line, Raw: line}
+	switch {
+	case !t.IsUnquoted && strings.Contains(line, `"`):
+		err = t.parseQuoted(&r)
+	case t.Separator == ' ':
+		r.Cells = strings.Fields(line)
+	default:
+		r.Cells = strings.Split(strings.TrimSuffix(line, "\n"), string(t.Separator))
+	}
+	if !t.KeepsSpace {
 		for i, cell := range r.Cells {
 			r.Cells[i] = strings.TrimSpace(cell)
 		}
-		if err != nil || r.Err != nil || len(r.Filled()) > 0 || strings.TrimSpace(r.Raw) == `""` {
-			return r, err
-		}
 	}
+	return r, err
+}
+
+func (t *Table) isBlank(line string) bool {
+	return strings.TrimSpace(line) == "" && (t.Separator != '\t' || !strings.Contains(line, "\t"))
 }
 
 // parseQuoted reads the further lines of a row whose first line has a quote, and sets its cells or its error.
@@ -162,7 +194,7 @@ func (t *Table) split(row string, lazyQuotes bool) ([]string, error) {
 	const leastBuffer = 16 // csv would otherwise allocate 4 KiB for each row.
 	r := csv.NewReader(bufio.NewReaderSize(strings.NewReader(row), leastBuffer))
 	r.Comma, r.LazyQuotes = t.Separator, lazyQuotes
-	r.TrimLeadingSpace = t.Separator != '\t' // Trimming tabs would swallow an empty cell.
+	r.TrimLeadingSpace = !t.KeepsSpace && t.Separator != '\t' // Trimming tabs would swallow an empty cell.
 	return r.Read()
 }
 

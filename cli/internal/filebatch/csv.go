@@ -2,6 +2,7 @@ package filebatch
 
 import (
 	"cmp"
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
@@ -13,8 +14,6 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-const maxMergedShown = 10
-
 // A table is a reader that has passed the header.
 type table struct {
 	*textfile.Table
@@ -25,6 +24,8 @@ type header struct {
 	separator            rune
 	names                []string
 	line, column, titles int
+	width                int  // with any empty cells at the end
+	isPadded             bool // Its separators have space around them, so that is no part of a cell.
 }
 
 // findHeader returns the first row that names the column and is wider than the rows above it, which keeps it from
@@ -33,7 +34,8 @@ func findHeader(t *textfile.Table, separator rune, column string) (h header, err
 	err = fmt.Errorf("%w names were found; start the file with a header", errNoColumn)
 	for titles, r := range t.Preview(separator, textfile.MaxTitleRows+1) {
 		if names := r.Filled(); len(names) > len(h.names) && errors.Is(err, errNoColumn) {
-			h = header{separator: separator, names: names, line: r.Line, titles: titles}
+			h = header{separator: separator, names: names, line: r.Line, titles: titles, width: len(r.Cells)}
+			h.isPadded = strings.Contains(r.Raw, string(separator)+" ") || strings.Contains(r.Raw, " "+string(separator))
 			h.column, err = findColumn(names, column)
 		}
 	}
@@ -41,7 +43,7 @@ func findHeader(t *textfile.Table, separator rune, column string) (h header, err
 }
 
 // openTable picks the separator that gives the earliest header. If none gives one, the error is that of the widest row.
-func openTable(text, column string) (t table, err error) {
+func openTable(text, column string, isTSV bool) (t table, err error) {
 	if t.Table, err = textfile.OpenTable(strings.NewReader(text)); err != nil {
 		return t, err
 	}
@@ -59,13 +61,51 @@ func openTable(text, column string) (t table, err error) {
 	for err == nil && t.Line < t.line {
 		_, err = t.Next()
 	}
+	if err != nil {
+		return t, err
+	}
+	t.KeepsSpace = !t.isPadded
+	if t.width == 1 {
+		t.Separator = textfile.NoSeparator
+		t.ExpectOneColumn()
+	}
+	if t.Separator == '\t' || t.width == 1 && isTSV {
+		parts := strings.SplitAfterN(text, "\n", t.Line+1)
+		t.IsUnquoted, err = t.isUnquoted(strings.Join(parts[t.Line:], ""))
+	}
 	return t, err
+}
+
+// isUnquoted reports whether the quotes in the rows of a TSV file are ordinary characters. Some programs quote its cells
+// as in CSV, and others never do. It fails if both may be the case, and would give different rows.
+func (t table) isUnquoted(rows string) (bool, error) {
+	for line := range strings.Lines(rows) {
+		if line != "\n" && strings.Count(line, string(t.Separator)) != t.width-1 {
+			return false, nil
+		}
+	}
+	r := csv.NewReader(strings.NewReader(rows))
+	r.Comma = t.Separator
+	joined := 0
+	for cells, err := r.Read(); err != io.EOF; cells, err = r.Read() {
+		if err != nil {
+			return true, nil
+		}
+		if joined == 0 && strings.Contains(strings.Join(cells, ""), "\n") {
+			joined, _ = r.FieldPos(0)
+		}
+	}
+	if joined > 0 {
+		return false, fmt.Errorf("line %d: a quote may start a cell of several lines, or be part of a text; "+
+			"save the table as .csv or .jsonl", t.Line+joined)
+	}
+	return false, nil
 }
 
 // tableItems returns one item for each row of a delimited table, with its text from the given column. A malformed row
 // becomes an item with an error, so that it does not fail the other rows.
-func tableItems(text, column string, notice Notice) (items []Item, err error) {
-	t, err := openTable(text, column)
+func tableItems(text, column string, isTSV bool, notice Notice) (items []Item, err error) {
+	t, err := openTable(text, column, isTSV)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +113,6 @@ func tableItems(text, column string, notice Notice) (items []Item, err error) {
 		notice("skipped", fmt.Sprintf("%d %s above the header", t.titles, humanize.Plural(t.titles, "line")))
 	}
 	var unused lines.UnusedKeys
-	var merged []string
 	for r, err := t.Next(); err != io.EOF; r, err = t.Next() {
 		if err != nil {
 			return nil, err
@@ -92,36 +131,10 @@ func tableItems(text, column string, notice Notice) (items []Item, err error) {
 			item.Input, item.Text = t.fields(cells), cells[t.column]
 			unused.Add(t.otherColumns(cells)...)
 		}
-		if last := t.lastMergedLine(r); last > 0 {
-			merged = append(merged, fmt.Sprint(r.Line, "-", last))
-		}
 		items = append(items, item.checked())
 	}
 	notice.unusedKeys(&unused)
-	if len(merged) > maxMergedShown {
-		merged = append(merged[:maxMergedShown], fmt.Sprintf("and %d more", len(merged)-maxMergedShown))
-	}
-	if len(merged) > 0 {
-		notice("merged", fmt.Sprintf("quotes join lines that look like rows of their own: %s; "+
-			`if a quote is part of a text, write it as "" inside a quoted cell`, strings.Join(merged, ", ")))
-	}
 	return items, nil
-}
-
-// lastMergedLine returns the last line of a row that may have swallowed others between two stray quotes, or zero. Such
-// a row is valid CSV, so only the user can tell.
-func (t table) lastMergedLine(r textfile.Row) int {
-	raw := strings.TrimRight(r.Raw, "\n")
-	_, further, isMultiline := strings.Cut(raw, "\n")
-	if !isMultiline {
-		return 0
-	}
-	for line := range strings.Lines(further) {
-		if strings.Count(line, string(t.Separator)) >= len(t.names)-1 {
-			return r.Line + strings.Count(raw, "\n")
-		}
-	}
-	return 0
 }
 
 // otherColumns returns the names of a row's cells that are not empty, except for the one with the text.

@@ -24,7 +24,13 @@ func write(t *testing.T, name, content string) string {
 
 func TestReadTexts(t *testing.T) {
 	for _, tc := range []struct{ ext, column, content, want string }{
-		{"csv", "", "id,text\n1,\"a,\nb\"\n\n,\n2,5\" disk", "2=a,\nb;6=5\" disk;"},
+		{"csv", "", "id,text\n1,\"a,\nb\"\n\n,\n2,5\" disk", "2=a,\nb;5 bad;6=5\" disk;"},
+		{"csv", "", "id,text\n1, a \n2,\"b\nc, d\"\n", "2= a ;3=b\nc, d;"},
+		{"csv", "", "text\na, b\n\nc,\n\"d\"\"\ne\"\n\n", "2=a, b;3 bad;4=c,;5=d\"\ne;"},
+		{"tsv", "", "id\ttext\n1\t\"a\n2\tb\"\n", "line 2: a quote may start .*"},
+		{"tsv", "", "id\ttext\n1\t\"a\nb\"\n", "2=a\nb;"},
+		{"tsv", "", "id\ttext\n1\t\"a\" b\n2\t\"c\"\n", `2="a" b;3="c";`},
+		{"jsonl", "", `{"text":"a","text":"b"}`, "1 bad;"},
 		{"CSV", "", "\uFEFFsep=;\r\nid; Text ;\r\n1;a, b;\r\n", "3=a, b;"},
 		{"tsv", "body", "a\tbody\r\tx\r", "2=x;"},
 		{"csv", "", "id,text\n1,\"open\n2,b\n3,c,d\n4\n5,\nid,text\n6,\"é\"", "2 bad;3=b;4 bad;5 bad;6 bad;7 bad;8=é;"},
@@ -76,9 +82,7 @@ func TestWhatIsLeftOutIsNamed(t *testing.T) {
 		{"csv", "text\na\n", ""},
 		{"csv", "id;text;note\n1;a;\n2;b;c\n", `unused: .*: "id", "note" \(1 of 2 items\)`},
 		{"jsonl", `{"prompt":"a","system":"b","x":null}`, `unused: .*: "system"`},
-		{"csv", "text,n\n\"open,\nb,\nclose\",\nd,\n", `merged: .*: 2-4;.*`},
 		{"csv", "text,a,b\n\"one\ntwo, three\"\n", ""},
-		{"csv", "text\n" + strings.Repeat("\"a\nb\"\n", maxMergedShown+2), `merged: .*, and 2 more;.*`},
 	} {
 		got := ""
 		_, err := ReadTexts(write(t, "in."+tc.ext, tc.content), "", nil,
@@ -99,7 +103,7 @@ func TestNamedEncodingIsUsed(t *testing.T) {
 func FuzzTable(f *testing.F) {
 	f.Add("id,text\n1,\"a\n2,b\"\n3,\xe9")
 	f.Fuzz(func(t *testing.T, text string) {
-		items, _ := tableItems(strings.ReplaceAll(text, "\r", "\n"), "", func(string, string) {})
+		items, _ := tableItems(strings.ReplaceAll(text, "\r", "\n"), "", true, func(string, string) {})
 		for _, item := range items {
 			if item.Err == nil && item.Text == "" {
 				t.Errorf("line %d has neither a text nor an error", item.Line)

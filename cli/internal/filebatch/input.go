@@ -6,6 +6,7 @@ package filebatch
 
 import (
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -80,18 +81,20 @@ func ReadTexts(path, column string, e encoding.Encoding, notice Notice) ([]Item,
 	case err != nil:
 		return nil, err
 	case ext == ".csv" || ext == ".tsv":
-		return tableItems(text, column, notice)
+		return tableItems(text, column, ext == ".tsv", notice)
 	case ext == ".txt" && column != "":
 		return nil, errors.New("a text file has no columns; remove --column, or name the file .csv")
 	}
 	var items []Item
 	var unused lines.UnusedKeys
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF")); line == "" {
+		line = strings.TrimPrefix(line, "\uFEFF")
+		if strings.TrimSpace(line) == "" {
 			continue
 		}
 		item := Item{Line: i + 1, Input: line, Text: line}
 		if ext != ".txt" {
+			line = strings.TrimSpace(line)
 			if item.Text, item.Err = jsonText(line, column, &unused); item.Err == nil {
 				item.Input = json.RawMessage(line)
 			}
@@ -125,7 +128,8 @@ func jsonText(line, column string, unused *lines.UnusedKeys) (string, error) {
 		return "", errors.New("it starts a JSON array; write one value on each line, as jq -c '.[]' does")
 	}
 	var value any
-	if err := json.Unmarshal([]byte(line), &value); err != nil {
+	// Version 1 would drop a repeated key, and replace half of a surrogate pair.
+	if err := jsonv2.Unmarshal([]byte(line), &value); err != nil {
 		return "", fmt.Errorf("it is not one JSON value: %w", err)
 	}
 	var others []string

@@ -3,8 +3,10 @@ package table
 import (
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // A kind says what a cell holds.
@@ -21,12 +23,59 @@ const (
 // safeFloat64 is where float64 begins to round integers.
 const safeFloat64 = 1 << 53
 
-// parseCell returns a cell's kind and its nearest float64. A comma counts as a decimal point.
-func parseCell(cell string) (kind, float64) {
+// A mark is a file's decimal mark. The other one may separate thousands.
+type mark int
+
+const (
+	point mark = iota
+	comma
+)
+
+// groupSeparators are what locales put between thousands.
+const groupSeparators = ",.'’ \u00a0\u202f"
+
+// canonical returns a number as Go writes it, or a text that is no number if the cell does not fit the mark.
+func canonical(cell string, m mark) string {
+	const noNumber, groupLen = "?", 3
 	switch cell {
-	case "", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NAN", "null", "NULL", "None":
+	case "TRUE", "True", "true":
+		return "1"
+	case "FALSE", "False", "false":
+		return "0"
+	}
+	if rest, isNegative := strings.CutPrefix(cell, "−"); isNegative {
+		cell = "-" + rest
+	}
+	whole, fraction, hasMark := strings.Cut(cell, ".,"[m:m+1])
+	at := strings.IndexAny(whole, groupSeparators)
+	if at < 0 && (m == point || !hasMark) {
+		return cell
+	}
+	if at >= 0 {
+		separator, _ := utf8.DecodeRuneInString(whole[at:])
+		groups := strings.Split(whole, string(separator))
+		first := strings.TrimLeft(groups[0], "+-")
+		isIrregular := func(group string) bool { return len(group) != groupLen || strings.Trim(group, "0123456789") != "" }
+		if first == "" || len(first) > groupLen || first[0] == '0' || slices.ContainsFunc(groups[1:], isIrregular) {
+			return noNumber
+		}
+		whole = strings.Join(groups, "")
+	}
+	switch {
+	case !hasMark:
+		return whole
+	case whole == "" || fraction == "":
+		return noNumber
+	}
+	return whole + "." + fraction
+}
+
+// parseCell returns a cell's kind and its nearest float64.
+func parseCell(cell string, m mark) (kind, float64) {
+	if isMissing(cell) {
 		return missing, math.NaN()
 	}
+	cell = canonical(cell, m)
 	isInteger := true
 	for i := range len(cell) {
 		switch char := cell[i]; {
@@ -34,11 +83,6 @@ func parseCell(cell string) (kind, float64) {
 			continue
 		case char == 'x', char == 'X', char == '_': // Only Go writes numbers with these.
 			return text, 0
-		case char == ',' && i > 0 && i < len(cell)-1:
-			cell = cell[:i] + "." + cell[i+1:]
-			if strings.Contains(cell, ",") {
-				return text, 0
-			}
 		}
 		isInteger = false
 	}
@@ -54,12 +98,12 @@ func parseCell(cell string) (kind, float64) {
 	return text, 0
 }
 
-// mayBeThousands reports whether the mark at a position of a number may separate thousands, as in 1,234 or 12.500.
-func mayBeThousands(cell string, mark int) bool {
-	const groupLen = 3
-	whole, fraction := strings.TrimLeft(cell[:mark], "+-"), cell[mark+1:]
-	startsGroup := whole != "" && len(whole) <= groupLen && whole[0] != '0'
-	return startsGroup && len(fraction) == groupLen && !strings.ContainsAny(fraction, "eE")
+func isMissing(cell string) bool {
+	switch cell {
+	case "", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NAN", "null", "NULL", "None":
+		return true
+	}
+	return false
 }
 
 // isExactly reports whether a float equals the integer in a cell.

@@ -36,6 +36,9 @@ func newRecordReader(file *io.SectionReader) *recordReader {
 		_, err := table.Next()
 		check(err)
 	}
+	if r.width == 1 {
+		table.ExpectOneColumn()
+	}
 	return r
 }
 
@@ -50,12 +53,17 @@ func check(err error) {
 // countTitles returns how many of the first rows are above the table. Those start with text, and are narrower than the
 // table. They must be followed by a header, unless they have only one cell, because they could be a damaged header.
 func (r *recordReader) countTitles(rows []textfile.Row) (n int) {
-	isText := func(cell string) bool { return cell != "" && !looksLikeValue(cell) }
-	for n < min(len(rows), textfile.MaxTitleRows) && len(rows[n].Filled()) < r.width &&
-		slices.ContainsFunc(rows[n].Cells, isText) && !looksLikeValue(rows[n].Cells[0]) {
+	isEmpty := func(row textfile.Row) bool { return row.Err == nil && len(row.Filled()) == 0 }
+	isTitle := func(row textfile.Row) bool {
+		return len(row.Filled()) < r.width && slices.ContainsFunc(row.Cells, isText) && !looksLikeValue(row.Cells[0])
+	}
+	for n < min(len(rows), textfile.MaxTitleRows) && (isEmpty(rows[n]) || isTitle(rows[n])) {
 		n++
 	}
 	hasHeader := n < len(rows) && slices.ContainsFunc(rows[n].Cells, isText)
+	for !hasHeader && n > 0 && isEmpty(rows[n-1]) { // Without a header below, such a row has missing values.
+		n--
+	}
 	if !hasHeader && n > 0 && len(rows[n-1].Filled()) > 1 {
 		return n - 1
 	}
@@ -93,23 +101,19 @@ func detectSeparator(sample string) rune {
 
 func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
 
-// next returns the cells of the next row that has a value, or nil at the end.
+// next returns the cells of the next row, or nil at the end.
 func (r *recordReader) next() []string {
 	r.wholeSize = 0
-	for {
-		row, err := r.Next()
-		if err == io.EOF {
-			return nil
-		}
-		check(err)
-		if row.Err != nil {
-			abort.Errorf("line %d: %v", row.Line, row.Err)
-		}
-		if len(row.Filled()) > 0 || r.width == 1 {
-			r.line = row.Line
-			return row.Cells
-		}
+	row, err := r.Next()
+	if err == io.EOF {
+		return nil
 	}
+	check(err)
+	if row.Err != nil {
+		abort.Errorf("line %d: %v", row.Line, row.Err)
+	}
+	r.line = row.Line
+	return row.Cells
 }
 
 // nextPlain returns the values of the next row if it is plain, which means that it has only unquoted numbers, and is

@@ -28,8 +28,9 @@ type scanner struct {
 
 	// The widest row has the most values, and the shortest has the fewest cells, including empty ones.
 	widest, shortest rowLength
-	point, comma     example // the first number with each decimal mark
-	isMarkCertain    bool    // some mark cannot be a thousands separator
+
+	needs     [2]example // the first number that can be read with only one decimal mark, by that mark
+	ambiguous example    // the first number whose value depends on the mark
 }
 
 type rowLength struct{ cells, line int }
@@ -45,9 +46,10 @@ func (t *tally) add(count, line int) {
 }
 
 type column struct {
-	hasDecimals bool
-	missing     tally
-	inexact     example
+	missing tally
+	// These depend on the decimal mark, which is known only at the end.
+	hasDecimals [2]bool
+	inexact     [2]example
 }
 
 // DetectHeader lets Scan decide whether the first row is a header.
@@ -76,8 +78,8 @@ func Scan(file *io.SectionReader, name string, headerRows int) *Table {
 		}
 		cells = s.records.next()
 	}
-	if headerRows == DetectHeader && s.headerRows == 1 && cells != nil && !slices.ContainsFunc(cells, looksLikeValue) &&
-		filledLen(cells) > 0 && !slices.ContainsFunc(cells[:filledLen(cells)], isMissingWord) {
+	if headerRows == DetectHeader && s.headerRows == 1 && !slices.ContainsFunc(cells, looksLikeValue) &&
+		slices.ContainsFunc(cells[min(s.start, len(cells)):], isText) && !s.isMissingInNamedColumn(cells) {
 		abort.Errorf("line %d has no number, so it may be a second header, such as a row of units, or a damaged row; "+
 			"add ?header=2 to the path to skip it, or correct it", s.records.line)
 	}
@@ -91,12 +93,16 @@ func Scan(file *io.SectionReader, name string, headerRows int) *Table {
 	if s.rows == 0 {
 		abort.Errorf("the file has no rows of numbers; write it with numpy.save or as CSV")
 	}
-	if headerRows == DetectHeader && s.headerRows == 0 && startsWithZero && s.columns[0].hasDecimals {
+	s.chooseDecimalMark()
+	if headerRows == DetectHeader && s.headerRows == 0 && startsWithZero && s.columns[0].hasDecimals[s.mark] {
 		refuseCounting(firstLine)
 	}
-	s.checkDecimalMark()
 	s.finish()
 	return s.Table
+}
+
+func (s *scanner) isMissingInNamedColumn(cells []string) bool {
+	return s.isNamed && isMissing(cells[s.start])
 }
 
 func (s *scanner) noticef(format string, args ...any) {
@@ -112,12 +118,7 @@ func (s *scanner) isHeader(cells []string) bool {
 	if cells[0] == "" && countsUp(cells[1:]) {
 		return true
 	}
-	hasText, hasNumbers := false, false
-	for _, cell := range cells {
-		kind, _ := parseCell(cell)
-		hasText = hasText || kind != missing && !looksLikeValue(cell)
-		hasNumbers = hasNumbers || looksLikeValue(cell)
-	}
+	hasText, hasNumbers := slices.ContainsFunc(cells, isText), slices.ContainsFunc(cells, looksLikeValue)
 	switch {
 	case hasNumbers && (hasText || cells[0] == ""):
 		abort.Errorf("line %d has both numbers and text or an empty first cell, so it may be a header or a row; "+
@@ -134,19 +135,16 @@ func refuseCounting(line int) {
 	abort.Errorf("line %d counts from 0, so it may be a row or the header that pandas writes; "+headerChoice, line)
 }
 
-// looksLikeValue reports whether a cell is a number. One such as "5%" or "1,234.5" counts too: it cannot be read, but
-// must not be skipped as a name.
+// looksLikeValue reports whether a cell is a number. One such as "5%" counts too: it cannot be read, but must not be
+// skipped as a name.
 func looksLikeValue(cell string) bool {
-	kind, _ := parseCell(cell)
-	hasDigits := strings.ContainsAny(cell, "0123456789")
-	return kind != missing && (kind != text || hasDigits && !strings.ContainsFunc(cell, unicode.IsLetter))
+	withPoint, _ := parseCell(cell, point)
+	withComma, _ := parseCell(cell, comma)
+	hasOnlyDigits := strings.ContainsAny(cell, "0123456789") && !strings.ContainsFunc(cell, unicode.IsLetter)
+	return withPoint != missing && (withPoint != text || withComma != text || hasOnlyDigits)
 }
 
-// isMissingWord reports whether a cell spells out a missing value, which a row of data may consist of.
-func isMissingWord(cell string) bool {
-	kind, _ := parseCell(cell)
-	return kind == missing && cell != ""
-}
+func isText(cell string) bool { return !isMissing(cell) && !looksLikeValue(cell) }
 
 // countsUp reports whether the cells are 0, 1 and so on, which are the names that pandas gives to columns by default.
 func countsUp(cells []string) bool {
@@ -211,9 +209,8 @@ func (s *scanner) addRow(cells []string) {
 func (s *scanner) addPlainRows(width int) {
 	plain := &s.records.plain
 	plain.resize(width)
-	knowsMark := s.point.line > 0 && (s.isMarkCertain || s.records.Separator != ';')
 	for i, c := range s.columns[:width] {
-		plain.takesDecimals[i] = c.hasDecimals && knowsMark
+		plain.takesDecimals[i] = c.hasDecimals[point] && s.needs[point].line > 0
 	}
 	for s.records.nextPlain() != nil {
 		s.rows++
@@ -226,62 +223,56 @@ func (s *scanner) refuseLengths(short, long rowLength) {
 }
 
 // addCell refuses a cell that is not a number. Otherwise it records in the cell's column whether the value is missing,
-// has decimals, or would be changed by rounding to a float.
+// has decimals, or would be changed by rounding to a float, and what the cell shows about the decimal mark.
 func (s *scanner) addCell(e example) {
 	c := &s.columns[e.column]
-	kind, value := parseCell(e.cell)
-	switch kind {
-	case text:
-		abort.Errorf("%v is not a number; write plain numbers, without units or thousands separators, remove rows of "+
-			"text, or load one column by adding its name to the path", e)
-	case outOfRange:
-		abort.Errorf("%v is too large for float64; scale the column", e)
-	case missing:
+	if isMissing(e.cell) {
 		c.missing.add(1, e.line)
 		return
-	case integer:
-		if c.inexact.line == 0 && !isExactly(e.cell, value) {
-			c.inexact = e
+	}
+	var kinds [2]kind
+	var values [2]float64
+	kinds[point], values[point] = parseCell(e.cell, point)
+	switch {
+	case !strings.ContainsAny(e.cell, ".,"):
+		kinds[comma], values[comma] = kinds[point], values[point]
+	case kinds[point] == text || s.records.Separator == ';' || !strings.Contains(e.cell, "."):
+		// Spreadsheets separate cells with semicolons where the comma is the decimal mark. Elsewhere 1.234 is a decimal.
+		kinds[comma], values[comma] = parseCell(e.cell, comma)
+	}
+	switch {
+	case kinds == [2]kind{text, text}:
+		abort.Errorf("%v is not a number; write plain numbers without units, remove rows of text, "+
+			"or load one column by adding its name to the path", e)
+	case kinds[point] == outOfRange || kinds[comma] == outOfRange:
+		abort.Errorf("%v is too large for float64; scale the column", e)
+	case kinds[comma] == text:
+		s.needs[point] = cmp.Or(s.needs[point], e)
+	case kinds[point] == text:
+		s.needs[comma] = cmp.Or(s.needs[comma], e)
+	case kinds[point] != kinds[comma]:
+		s.ambiguous = cmp.Or(s.ambiguous, e)
+	}
+	for m, kind := range kinds {
+		c.hasDecimals[m] = c.hasDecimals[m] || kind == decimal
+		if kind == integer && c.inexact[m].line == 0 && !isExactly(canonical(e.cell, mark(m)), values[m]) {
+			c.inexact[m] = e
 		}
-	case decimal:
-		c.hasDecimals = true
-		s.addDecimalMark(e)
 	}
 }
 
-// addDecimalMark remembers the first number with a point and the first with a comma, and whether any mark is clearly
-// not a thousands separator.
-func (s *scanner) addDecimalMark(e example) {
-	mark := strings.IndexByte(e.cell, '.')
-	first := &s.point
-	if mark < 0 {
-		mark = strings.IndexByte(e.cell, ',')
-		first = &s.comma
-	}
-	if mark < 0 {
-		return
-	}
-	if first.line == 0 {
-		*first = e
-	}
-	s.isMarkCertain = s.isMarkCertain || !mayBeThousands(e.cell, mark)
-}
-
-// checkDecimalMark aborts if the file mixes points and commas, or if its mark could be a thousands separator. A point
-// is suspected of that only in a file that separates cells with semicolons, as spreadsheets do where the comma is the
-// decimal mark.
-func (s *scanner) checkDecimalMark() {
-	if s.point.line > 0 && s.comma.line > 0 {
-		abort.Errorf("%v has a point, but %v has a comma; use one decimal mark, and no thousands separators",
-			s.point, s.comma)
-	}
-	suspect := s.comma
-	if s.records.Separator == ';' {
-		suspect = cmp.Or(s.comma, s.point)
-	}
-	if suspect.line > 0 && !s.isMarkCertain {
+// chooseDecimalMark picks the mark with which all numbers can be read. It aborts if there is none, or if both would do
+// and give different values.
+func (s *scanner) chooseDecimalMark() {
+	switch {
+	case s.needs[point].line > 0 && s.needs[comma].line > 0:
+		abort.Errorf("%v needs a decimal point, but %v a decimal comma; use one decimal mark",
+			s.needs[point], s.needs[comma])
+	case s.needs[comma].line > 0:
+		s.mark = comma
+	case s.needs[point].line == 0 && s.ambiguous.line > 0:
 		abort.Errorf("%v may have a decimal mark or a thousands separator; save the file without thousands separators, "+
-			"or with more than three decimals", suspect)
+			"or with more than three decimals", s.ambiguous)
 	}
 }
 
@@ -301,9 +292,9 @@ func (s *scanner) finish() {
 			absent.add(c.missing.count, c.missing.line)
 			absent.line = min(absent.line, c.missing.line)
 		}
-		s.IsInteger = s.IsInteger && !c.hasDecimals && c.missing.count == 0
-		if !c.hasDecimals {
-			s.inexact = cmp.Or(s.inexact, c.inexact)
+		s.IsInteger = s.IsInteger && !c.hasDecimals[s.mark] && c.missing.count == 0
+		if !c.hasDecimals[s.mark] {
+			s.inexact = cmp.Or(s.inexact, c.inexact[s.mark])
 		}
 	}
 	if absent.count > 0 {

@@ -29,6 +29,7 @@ type Table struct {
 
 	file       *io.SectionReader
 	headerRows int
+	mark       mark
 	start, end int     // the range of columns that is read
 	width      int     // of the file
 	inexact    example // the first cell in a column of integers that float64 would round
@@ -42,7 +43,7 @@ type Table struct {
 // Floats fills dst with the cells from the given one on, in row-major order. A missing value is NaN.
 func (t *Table) Floats(start int, dst []float64) {
 	t.readCells(start, dst, func(cell string) float64 {
-		_, value := parseCell(cell)
+		_, value := parseCell(cell, t.mark)
 		return value
 	})
 }
@@ -51,7 +52,7 @@ func (t *Table) Floats(start int, dst []float64) {
 // cell does not fit in int64.
 func (t *Table) Integers(start int, dst []int64) {
 	t.readCells(start, dst, func(cell string) int64 {
-		value, err := strconv.ParseInt(cell, 10, 64)
+		value, err := strconv.ParseInt(canonical(cell, t.mark), 10, 64)
 		if err != nil {
 			abort.Errorf("line %d: %.40s does not fit in int64; add a decimal point if it may be rounded", t.records.line, cell)
 		}
@@ -92,7 +93,7 @@ func (t *Table) rewind() {
 	}
 	t.records.plain.resize(t.width)
 	for i := range t.width {
-		t.records.plain.takesDecimals[i] = true
+		t.records.plain.takesDecimals[i] = t.mark == point
 	}
 }
 
