@@ -2,11 +2,13 @@ package jobspec
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -100,6 +102,7 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 		return f.errorAt(key, "%s is given twice", o.Name)
 	}
 	f.seen[o.Name] = true
+	value = cmp.Or(value.Alias, value)
 	switch {
 	case value.Kind == yaml.MappingNode && o.keyed:
 		for i := 0; i < len(value.Content); i += 2 {
@@ -138,10 +141,15 @@ func commaSeparated(list *yaml.Node) *yaml.Node {
 }
 
 func (f *jobFile) add(o option, v *yaml.Node, before string) error {
+	v = cmp.Or(v.Alias, v)
 	if v.Kind != yaml.ScalarNode || v.Tag == "!!null" {
 		return f.errorAt(v, "%s: expected a scalar value", o.Name)
 	}
 	text := before + v.Value
+	var isOn bool
+	if o.Alone && v.Decode(&isOn) == nil { // YAML has more words for a boolean than a flag does.
+		text = strconv.FormatBool(isOn)
+	}
 	if o.keyed && !strings.Contains(text, "=") {
 		return f.errorAt(v, "%s: %q: expected NAME=VALUE or a mapping", o.Name, text)
 	}

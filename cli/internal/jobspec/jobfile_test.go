@@ -59,7 +59,7 @@ func TestParseJobFileErrors(t *testing.T) {
 		"- a":                           "job.yaml:1: expected keys and values",
 		"shards: 1\n---\nshards: 2":     "expected a single YAML document",
 		"shards: [":                     "line 1",
-		"arg: &a [x]\nenv: *a":          "job.yaml:2: env: expected a scalar value",
+		"arg: &a [x]\nenv: *a":          `job.yaml:1: env: "x": expected NAME=VALUE or a mapping`,
 		"? {a: b}\n: c":                 "unknown key",
 		"a: &a [*a]":                    "",
 		strings.Repeat("[", 20_000):     "",

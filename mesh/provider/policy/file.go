@@ -331,7 +331,7 @@ func (t *yamlValue[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 	case *Signals:
 		*v, err = parseSignal(n.Value)
 	case *KernelRule:
-		*v, err = parseKernelRule(n.Value)
+		*v, err = parseKernelRule(n)
 	case *record.Tier:
 		*v, err = record.ParseTier(n.Value)
 	case *record.NodeID:

@@ -1,6 +1,10 @@
 package policy
 
-import "fmt"
+import (
+	"fmt"
+
+	"go.yaml.in/yaml/v3"
+)
 
 // A KernelRule says whether a node runs the kernels that the modules of other accounts bring. Those of the node's owner
 // always run.
@@ -22,12 +26,15 @@ func (r KernelRule) Allows(onCPU, inTeam bool) bool {
 	return r == KernelsAllowed
 }
 
-func parseKernelRule(s string) (KernelRule, error) {
-	switch s {
-	case "true", "yes":
+func parseKernelRule(n *yaml.Node) (KernelRule, error) {
+	var isAllowed bool
+	// Without its tag and its quotes, "true" is a boolean too.
+	err := (&yaml.Node{Kind: n.Kind, Value: n.Value}).Decode(&isAllowed)
+	switch {
+	case err == nil && isAllowed:
 		return KernelsAllowed, nil
-	case "false", "no":
+	case err == nil && n.Value != "":
 		return KernelsDenied, nil
 	}
-	return 0, fmt.Errorf("own-kernels: %q: want true or false", s)
+	return 0, fmt.Errorf("own-kernels: %q: want true or false", n.Value)
 }

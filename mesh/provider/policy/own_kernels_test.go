@@ -10,6 +10,8 @@ func TestOwnKernelsAreOffForStrangersOnAGPU(t *testing.T) {
 		"":                   {true, true, false},
 		"own-kernels: null":  {true, true, false},
 		"own-kernels: true":  {true, true, true},
+		"own-kernels: False": {false, false, false},
+		"own-kernels: 'on'":  {true, true, true},
 		"own-kernels: false": {false, false, false},
 	} {
 		p, err := Parse([]byte(file))
