@@ -47,8 +47,11 @@ var unsupported = map[string][]string{
 	"modalities": {"only text is supported", `["text"]`}, "audio": {"only text is supported"},
 	"verbosity": {"ask for it in the prompt", `"medium"`}, "web_search_options": {omit}, "moderation": {omit},
 	"background": {"use /v1/batches"}, "conversation": {"use previous_response_id"},
-	"context_management": {"shorten the conversation yourself"}, "container": {omit},
-	"mcp_servers": {"use function tools"},
+	"container": {omit}, "mcp_servers": {"use function tools"},
+	"context_management": {
+		"shorten the conversation yourself", `{"edits":[]}`, `{"edits":[{"keep":"all","type":"clear_thinking_20251015"}]}`,
+		`{"edits":[{"keep":{"type":"all"},"type":"clear_thinking_20251015"}]}`,
+	},
 }
 
 func isNull(v json.RawMessage) bool { return len(v) == 0 || string(v) == "null" }

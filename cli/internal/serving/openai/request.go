@@ -60,7 +60,7 @@ func decodeBody(w http.ResponseWriter, r *http.Request, q any, views ...any) (un
 			return nil, err
 		}
 	}
-	return unused.Fields(b, q), nil
+	return withoutNeutral(unused.Fields(b, q), b), nil
 }
 
 // unmarshal decodes a request's body. Its error names the innermost member whose value has the wrong type.

@@ -38,6 +38,21 @@ func TestOnlyHarmlessAndNamedFieldsAreDropped(t *testing.T) {
 	}
 }
 
+func TestSomeFieldsAreAcceptedOnlyWithANeutralValue(t *testing.T) {
+	const tool = `{"name":"f","input_schema":{"type":"object"},"defer_loading":`
+	const edit = `"context_management":{"edits":[{"type":"clear_thinking_20251015","keep":`
+	for fields, isRefused := range map[string]bool{
+		`"tools":[` + tool + `false}]`: false, `"tools":[` + tool + `false},` + tool + `true}]`: true,
+		edit + `"all"}]}`: false, edit + `{"type":"thinking_turns","value":1}}]}`: true,
+		`"speed":"fast","inference_geo":"global"`: false, `"inference_geo":"us"`: true,
+	} {
+		w, _ := newServer(t).send(t, messages, "", with(messages, fields))
+		if strings.Contains(w.Body.String(), "is not supported") != isRefused {
+			t.Errorf("%s: %.200s", fields, w.Body)
+		}
+	}
+}
+
 // Agents send their history back as they have received it, with fields that describe it.
 func TestHistoriesOfAgentsAreAccepted(t *testing.T) {
 	const schema = `{"type":"object","properties":{}}`
