@@ -221,7 +221,9 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 		defer discard()
 	}
 	if dir != "" {
-		if unsaved = cmp.Or(unsaved, t.save(ctx, cl, o, dir, w.settings)); unsaved != nil {
+		var err error
+		dir, err = t.save(ctx, cl, o, dir, w.settings)
+		if unsaved = cmp.Or(unsaved, err); unsaved != nil {
 			dir = ""
 		}
 		if ctx.Err() != nil {

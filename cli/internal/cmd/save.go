@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -29,14 +30,23 @@ const (
 	jobFileName = "job.yaml"
 )
 
-// The save method writes outputs, receipts, proofs and job.yaml under dir. If one file cannot be written, the remaining
-// files are still saved.
+// The save method writes outputs, receipts, proofs and job.yaml under dir, and returns the directory that has them.
+// If one file cannot be written, the remaining files are still saved.
 func (t commands) save(
 	ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting,
-) error {
-	out, err := openOutputDir(dir, o.info.Job.JobID(), o.topLevelOutputs())
+) (string, error) {
+	out, err := openOutputDir(ctx, dir, savedJob{
+		id: o.info.Job.JobID(), hasFailed: o.failure() != nil, taken: o.topLevelOutputs(),
+		inputsAmong: func(dir fs.FS, names []string) map[string]bool {
+			return inputsAmong(ctx, cl, o.info.Terms, dir, names)
+		},
+	})
 	if err != nil {
-		return saveError(o, []error{err})
+		return "", saveError(o, []error{err})
+	}
+	if out.root.Name() != dir {
+		dir = out.root.Name()
+		t.Notice(message.LeftoverFiles, "output", "the job has failed, so its results go to "+dir)
 	}
 	var errs []error
 	for i, x := range o.tasks {
@@ -55,9 +65,9 @@ func (t commands) save(
 			out.moved, humanize.Plural(out.moved, "file"), filepath.Join(dir, out.aside)))
 	}
 	if ctx.Err() != nil {
-		return fmt.Errorf("output-dir: %w", context.Cause(ctx))
+		return "", fmt.Errorf("output-dir: %w", context.Cause(ctx))
 	}
-	return saveError(o, errs)
+	return dir, saveError(o, errs)
 }
 
 // topLevelOutputs returns the first elements of the paths of the job's outputs.

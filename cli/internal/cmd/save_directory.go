@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -11,17 +12,20 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"sync"
 
 	"lukechampine.com/blake3"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 )
 
-// indexName is the file in an output directory that lists the latest job's results there.
+// indexName is the file in an output directory that lists the latest job's results there. Whoever saves into the
+// directory holds a lock on it, so it is rewritten in place and never renamed.
 const indexName = ".outputs.json"
 
 type outputIndex struct {
@@ -33,7 +37,8 @@ type outputIndex struct {
 // way, move to a new subdirectory. No name can leave the directory through `..` or a symlink. Its method write is safe
 // for concurrent use.
 type outputDir struct {
-	root *os.Root
+	root      *os.Root
+	indexFile *os.File
 
 	mu    sync.Mutex
 	index outputIndex
@@ -51,38 +56,90 @@ func makeDir(dir string) error {
 	return nil
 }
 
-// openOutputDir prepares a directory for a job whose paths start with the elements in taken.
-func openOutputDir(dir, job string, taken map[string]bool) (*outputDir, error) {
-	if err := makeDir(dir); err != nil {
-		return nil, err
-	}
-	root, err := os.OpenRoot(dir)
+// A savedJob is what an output directory needs to know about the job that it receives.
+type savedJob struct {
+	id        string
+	hasFailed bool
+	taken     map[string]bool // the first elements of its paths
+	// inputsAmong returns those of the previous job's results that this job has read.
+	inputsAmong func(dir fs.FS, names []string) map[string]bool
+}
+
+// openOutputDir prepares a directory for a job, and waits while another process saves into it. A failed job gets a
+// subdirectory instead, unless the directory is empty or its own.
+func openOutputDir(ctx context.Context, dir string, job savedJob) (*outputDir, error) {
+	d, earlier, err := lockOutputDir(ctx, dir)
 	if err != nil {
 		return nil, term.PlainError(err)
 	}
-	d := &outputDir{root: root, taken: taken, index: outputIndex{job, map[string]string{}}}
-	var earlier outputIndex
-	if text, err := root.ReadFile(indexName); err == nil {
-		_ = json.Unmarshal(text, &earlier) // A damaged index lists nothing, so only files in the way move.
-	}
-	if earlier.Job == job {
+	d.taken, d.index = job.taken, outputIndex{job.id, map[string]string{}}
+	switch {
+	case earlier.Job == job.id:
 		maps.Copy(d.index.Files, earlier.Files)
-		return d, nil
-	}
-	for _, name := range append(slices.Sorted(maps.Keys(earlier.Files)), indexName) {
-		if err := d.moveResult(name); err != nil {
-			return nil, errors.Join(term.PlainError(err), root.Close())
+	case job.hasFailed && !d.isEmpty():
+		d.release()
+		job.hasFailed = false
+		return openOutputDir(ctx, filepath.Join(dir, "failed-"+job.id), job)
+	default:
+		if err := d.moveResults(earlier, job); err != nil {
+			d.release()
+			return nil, term.PlainError(err)
 		}
 	}
 	return d, nil
 }
 
-// moveResult moves a file of an earlier job if it is still there, and removes the directories that this leaves empty.
-func (d *outputDir) moveResult(name string) error {
-	if info, err := d.root.Lstat(name); err != nil || !info.Mode().IsRegular() {
+// lockOutputDir opens and locks a directory, and reads its index.
+func lockOutputDir(ctx context.Context, dir string) (d *outputDir, earlier outputIndex, err error) {
+	if err := makeDir(dir); err != nil {
+		return nil, earlier, err
+	}
+	d = new(outputDir)
+	if d.root, err = os.OpenRoot(dir); err != nil {
+		return nil, earlier, err
+	}
+	if d.indexFile, err = d.root.OpenFile(indexName, os.O_RDWR|os.O_CREATE, 0o666); err != nil {
+		return nil, earlier, errors.Join(err, d.root.Close())
+	}
+	// Some cluster file systems have no locks. A paid result is saved there all the same.
+	if err := localnode.AwaitLock(ctx, d.indexFile); err != nil && ctx.Err() != nil {
+		d.release()
+		return nil, earlier, err
+	}
+	_ = json.NewDecoder(d.indexFile).Decode(&earlier) // A damaged index lists nothing, so only files in the way move.
+	return d, earlier, nil
+}
+
+func (d *outputDir) isEmpty() bool {
+	entries, err := fs.ReadDir(d.root.FS(), ".")
+	return err == nil && len(entries) == 1 // That is the index.
+}
+
+// moveResults moves the previous job's results aside with their index. Those that the new job has read stay, and
+// count as the user's own files from then on.
+func (d *outputDir) moveResults(earlier outputIndex, job savedJob) error {
+	names := slices.Sorted(maps.Keys(earlier.Files))
+	if len(names) == 0 {
 		return nil
 	}
-	if name == indexName && d.moved == 0 {
+	read := job.inputsAmong(d.root.FS(), names)
+	for _, name := range names {
+		if read[name] && name != jobFileName {
+			delete(earlier.Files, name)
+		} else if err := d.moveResult(name); err != nil {
+			return err
+		}
+	}
+	if d.moved == 0 {
+		return nil
+	}
+	text, err := json.Marshal(earlier)
+	return cmp.Or(err, d.root.WriteFile(path.Join(d.aside, indexName), text, 0o666))
+}
+
+// moveResult moves a file of an earlier job if it is still there, and removes the directories that this leaves empty.
+func (d *outputDir) moveResult(name string) error {
+	if info, err := d.root.Lstat(name); err != nil || !info.Mode().IsRegular() || name == indexName {
 		return nil
 	}
 	if err := d.moveAside(name); err != nil {
@@ -118,9 +175,7 @@ func (d *outputDir) moveAside(name string) error {
 	if info, err := d.root.Lstat(to); err == nil { // A directory of earlier results has kept other files too.
 		return d.merge(name, info)
 	}
-	if name != indexName {
-		d.moved++
-	}
+	d.moved++
 	return d.root.Rename(name, to)
 }
 
@@ -212,11 +267,16 @@ func (d *outputDir) makeParents(dir string) error {
 
 // close writes the index, and releases the directory.
 func (d *outputDir) close() error {
-	defer d.root.Close()
-	part, err := d.writeTemporary(0o666, func(w io.Writer) error { return json.NewEncoder(w).Encode(d.index) })
-	if err == nil {
-		defer d.root.Remove(part)
-		err = d.root.Rename(part, indexName)
+	defer d.release()
+	text, err := json.Marshal(d.index)
+	if err != nil {
+		return err
 	}
-	return err
+	n, err := d.indexFile.WriteAt(append(text, '\n'), 0)
+	return cmp.Or(err, d.indexFile.Truncate(int64(n)))
+}
+
+func (d *outputDir) release() {
+	d.indexFile.Close()
+	d.root.Close()
 }

@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,20 +11,37 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/fstest"
 
 	"pgregory.net/rapid"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
 )
 
 type fatalf interface{ Fatalf(string, ...any) }
 
 // saveFiles saves some texts as a job's outputs.
 func saveFiles(t fatalf, dir, job string, files map[string]string) {
-	taken := map[string]bool{}
-	for name := range files {
-		taken[strings.Split(name, "/")[0]] = true
+	saveJob(t, dir, savedJob{id: job, inputsAmong: reading()}, files)
+}
+
+func reading(inputs ...string) func(fs.FS, []string) map[string]bool {
+	read := map[string]bool{}
+	for _, name := range inputs {
+		read[name] = true
 	}
-	d, err := openOutputDir(dir, job, taken)
+	return func(fs.FS, []string) map[string]bool { return read }
+}
+
+func saveJob(t fatalf, dir string, job savedJob, files map[string]string) {
+	job.taken = map[string]bool{}
+	for name := range files {
+		job.taken[strings.Split(name, "/")[0]] = true
+	}
+	d, err := openOutputDir(context.Background(), dir, job)
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -67,6 +85,49 @@ func TestEarlierResultsAndFilesInTheWayMoveAside(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(dir, "plots")); err == nil {
 		t.Error("the earlier job's directory is still there")
+	}
+}
+
+func TestInputsStayAndAFailedJobDisplacesNothing(t *testing.T) {
+	dir := t.TempDir()
+	saveFiles(t, dir, "train", map[string]string{"model": "weights", "log": "losses"})
+	saveJob(t, dir, savedJob{id: "test", inputsAmong: reading("model")}, map[string]string{"score": "good"})
+	saveJob(t, dir, savedJob{id: "bad", hasFailed: true}, map[string]string{"score": "half"})
+	want := map[string]string{"model": "weights", "score": "good", "earlier-1/log": "losses", "failed-bad/score": "half"}
+	if got := textsIn(dir); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestInputDirectoryIsRecognisedByItsContent(t *testing.T) {
+	tree := record.Tree{Files: []record.TreeFile{{Path: "a", Size: 1}, {Path: "b/c", Offset: 1, Size: 1}}}
+	packs := []record.Blob{{Ref: blob.Sum([]byte("12")), Size: 2}}
+	dir := fstest.MapFS{
+		"same/a": {Data: []byte("1")}, "same/b/c": {Data: []byte("2")},
+		"other/a": {Data: []byte("1")}, "other/b/c": {Data: []byte("3")},
+	}
+	for parent, want := range map[string]string{"same": "[same/a same/b/c]", "other": "[]", ".": "[]"} {
+		if got := fmt.Sprint(filesOfTree(tree, packs, dir, parent)); got != want {
+			t.Errorf("%s: got %s, want %s", parent, got, want)
+		}
+	}
+}
+
+// Each save opens the index anew, so the lock excludes goroutines just as it does processes.
+func TestSimultaneousSavesDoNotMix(t *testing.T) {
+	const jobs = 4
+	dir := t.TempDir()
+	var saving sync.WaitGroup
+	for i := range jobs {
+		job := fmt.Sprint(i)
+		saving.Go(func() { saveFiles(t, dir, job, map[string]string{"stdout": job, "a" + job: job, "b" + job: job}) })
+	}
+	saving.Wait()
+	texts := textsIn(dir)
+	for name, job := range texts {
+		if texts[filepath.ToSlash(filepath.Join(filepath.Dir(name), "stdout"))] != job || len(texts) != 3*jobs {
+			t.Fatalf("got %v", texts)
+		}
 	}
 }
 
@@ -140,7 +201,7 @@ func TestOutputsStayInsideTheirDirectory(t *testing.T) {
 
 func TestFailedDownloadLeavesNoFile(t *testing.T) {
 	dir, full := t.TempDir(), errors.New("disk full")
-	d, err := openOutputDir(dir, "job", nil)
+	d, err := openOutputDir(t.Context(), dir, savedJob{id: "job"})
 	if err != nil {
 		t.Fatal(err)
 	}

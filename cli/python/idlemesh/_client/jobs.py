@@ -270,7 +270,7 @@ class Job:
             latest: Save the outputs of the latest checkpoint instead, whether the job runs or has failed.
 
         Returns:
-            The directory.
+            The directory. A failed job moves nothing, so in one that is not empty it gets the subdirectory failed-JOB.
 
         Raises:
             JobFailed: The job has not ended or has failed its check, and latest is not set.
@@ -305,6 +305,8 @@ class Job:
         for notice in messages.split(stderr)[1]:
             if notice["code"] == CODE_LEFTOVER_FILES:
                 warn(notice["text"])
+                if (own := Path(directory, "failed-" + self.status()["job"])).is_dir():
+                    return own
         return Path(directory)
 
     def call(self, request: bytes | bytearray | memoryview | str, *, accept_loss: bool = False) -> bytes:

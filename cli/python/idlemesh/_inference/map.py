@@ -189,7 +189,8 @@ def _stream(
                     failure = e
                 if not running:
                     break
-                yield from _results(*running[0], scratch / "out", progress)
+                job, part = running[0]
+                yield from _results(job, part, scratch / "out" / job.id, progress)
                 running.popleft()
             if failure:
                 raise failure

@@ -70,10 +70,13 @@ def download_state(run: str, statuses: list[JobStatus], directory: Path) -> JobS
             code=OLD_RUN,
         )
     for status in takewhile(lambda status: _STRETCH_LABEL not in _labels(status), statuses):
+        own = directory / status["job"]
         try:
-            Job(status["job"])._download(directory, latest=True, keep=True, include=[HELD_FILE, JOURNAL_FILE])
+            Job(status["job"])._download(own, latest=True, keep=True, include=[HELD_FILE, JOURNAL_FILE])
         except NotFound:  # The job has ended before its first snapshot.
             continue
-        if (directory / JOURNAL_FILE).is_file():
+        if (own / JOURNAL_FILE).is_file():
+            for path in own.iterdir():
+                path.replace(directory / path.name)
             return status
     return None
