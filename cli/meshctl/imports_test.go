@@ -148,7 +148,7 @@ var libraryOwners = map[string]string{
 	"os/exec": "sandbox sandbox/sandboxtest cli/internal/cmd cli/internal/jobspec cli/internal/localnode " +
 		"cli/internal/report/alert cli/internal/service " +
 		"cli/internal/proctest cli/internal/serving/internal/audio cli/internal/serving/internal/picture " +
-		"gpu/device/internal/roofline gpu/device/internal/sass",
+		"gpu/device/internal/roofline gpu/device/internal/sass mesh/client",
 }
 
 // A sourcePackage describes one package of this module, without its tests.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -137,7 +138,7 @@ func (m *mode) amend(words []string) bool {
 	case "except":
 		m.except = words[1:]
 	case "stdin":
-		m.stdin = words[1]
+		m.stdin, _ = strconv.Unquote(`"` + words[1] + `"`)
 	case "in-place":
 		m.inPlace = true
 	case "job":
