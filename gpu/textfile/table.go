@@ -121,7 +121,9 @@ func (t *Table) Next() (Row, error) {
 	blanks := 0
 	line, err := t.readLine()
 	for ; err == nil && t.isBlank(line); line, err = t.readLine() {
-		blanks++
+		if line == "\n" { // No program writes a missing value as spaces.
+			blanks++
+		}
 	}
 	if err != nil {
 		return Row{}, err

@@ -175,7 +175,7 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	case m.git.ignored[m.disk]:
 		m.doubt = "ignored by git"
 	case isUnknownDotFile(e.Name()) && !hubSnapshot.MatchString(m.disk):
-		m.doubt = "hidden"
+		m.doubt = "dot files, all of which --hidden sends"
 	}
 	if m.doubt != "" && !isTracked && m.doubted == "" {
 		m.doubted = m.name

@@ -95,7 +95,8 @@ func (t table) isUnquoted(rows string) (bool, error) {
 			joined, _ = r.FieldPos(0)
 		}
 	}
-	if joined > 0 {
+	// Any lines fit a single column, so there a doubled quote counts as evidence of quoting.
+	if joined > 0 && (t.width > 1 || !strings.Contains(rows, `""`)) {
 		return false, fmt.Errorf("line %d: a quote may start a cell of several lines, or be part of a text; "+
 			"save the table as .csv or .jsonl", t.Line+joined)
 	}

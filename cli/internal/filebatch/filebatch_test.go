@@ -30,6 +30,7 @@ func TestReadTexts(t *testing.T) {
 		{"tsv", "", "id\ttext\n1\t\"a\n2\tb\"\n", "line 2: a quote may start .*"},
 		{"tsv", "", "id\ttext\n1\t\"a\nb\"\n", "2=a\nb;"},
 		{"tsv", "", "id\ttext\n1\t\"a\" b\n2\t\"c\"\n", `2="a" b;3="c";`},
+		{"tsv", "", "text\n\"a\nb\"\"\"\n", "2=a\nb\";"},
 		{"jsonl", "", `{"text":"a","text":"b"}`, "1 bad;"},
 		{"CSV", "", "\uFEFFsep=;\r\nid; Text ;\r\n1;a, b;\r\n", "3=a, b;"},
 		{"tsv", "body", "a\tbody\r\tx\r", "2=x;"},
