@@ -57,7 +57,7 @@ func (in Input) List() (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
-	l := lister{in: in, sent: map[string]bool{}, undecided: map[string][]string{}}
+	l := lister{in: in, undecided: map[string][]string{}}
 	if in.Hidden {
 		in.Send = append(slices.Clip(in.Send), ".*")
 	}
@@ -88,9 +88,28 @@ type lister struct {
 	send, skip  patterns
 	directories int
 	links       []member            // They wait until it is known whether their targets are sent.
-	sent        map[string]bool     // the paths on disk of what the input contains
+	sent        pathSet             // the paths on disk of what the input contains
 	undecided   map[string][]string // names, by the reason for asking
 	buffer      []byte              // for the search for credentials
+}
+
+// A pathSet hashes its paths only when it is asked for one, which never happens in a directory without links.
+type pathSet struct {
+	added  []string
+	hashed map[string]bool
+}
+
+func (s *pathSet) add(name string) { s.added = append(s.added, name) }
+
+func (s *pathSet) has(name string) bool {
+	if s.hashed == nil {
+		s.hashed = map[string]bool{}
+	}
+	for _, added := range s.added {
+		s.hashed[added] = true
+	}
+	s.added = s.added[:0]
+	return s.hashed[name]
 }
 
 // A member is a path in an input directory, with what follows from the directories above it.
@@ -130,7 +149,9 @@ func (l *lister) addDirectory(dir member, info fs.FileInfo) error {
 			dir.doubt = fmt.Sprintf("perhaps ignored by git, which has failed (%v)", err)
 		}
 	}
-	l.sent[dir.disk] = l.sent[dir.disk] || !dir.isSkipped && !dir.isNoData
+	if !dir.isSkipped && !dir.isNoData {
+		l.sent.add(dir.disk)
+	}
 	for _, e := range entries {
 		if l.isReported(dir) {
 			break
@@ -156,7 +177,7 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	case l.send.name(m.name) && !l.skip.name(m.name):
 		m.isSkipped, m.isNoData = false, false
 	case m.isAlias:
-		m.isSkipped = m.isSkipped || !l.sent[m.disk]
+		m.isSkipped = m.isSkipped || !l.sent.has(m.disk)
 	case isNoData(l.in.Dir, m.name, e.Type()):
 		m.isNoData = true
 		if !isTracked && !m.isSkipped && !dir.isNoData {
@@ -188,7 +209,7 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 		l.ask(m.doubt, m.doubted)
 		return nil
 	case e.Type() == fs.ModeSymlink:
-		l.sent[m.disk] = true
+		l.sent.add(m.disk)
 		l.links = append(l.links, m)
 		return nil
 	}
@@ -223,7 +244,7 @@ func (l *lister) addContent(m member) error {
 	case isSecret && !m.isAlias && !l.send.name(m.name):
 		l.ask(credentialDoubt, m.name)
 	default:
-		l.sent[m.disk] = true
+		l.sent.add(m.disk)
 		l.Files = append(l.Files, File{m.name, info})
 	}
 	return nil
@@ -234,7 +255,7 @@ func (l *lister) addLinks() error {
 	for i := 0; i < len(l.links); i++ { // A target may have further links.
 		m := l.links[i]
 		target := resolve(m.disk)
-		m.isAlias = target != "" && l.sent[target]
+		m.isAlias = target != "" && l.sent.has(target)
 		isForeign := !m.isAlias && !isInStore(m.disk, target) && !l.send.name(m.name)
 		switch {
 		case isForeign && l.in.Links == SkipLinks:

@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"crypto/x509"
+	"encoding/binary"
 	"errors"
 	"io"
 	"io/fs"
@@ -136,19 +137,20 @@ func isDERKey(data []byte) bool {
 	return errPKCS8 == nil || errPKCS1 == nil || errSEC1 == nil
 }
 
-// hasLongWord reports whether a text has as many consecutive characters of base64 or base64url as the shortest token.
-// Prose and tables have none, and the search passes them in steps of nearly that length.
+// hasLongWord reports whether a text may have a token, which is at least minCredential characters of base64 or
+// base64url. Prose and tables have no such word, and so need no regular expression.
 func hasLongWord(text []byte) bool {
-	const length = 26
-	for start := 0; start+length <= len(text); {
-		i := start + length - 1
-		for i >= start && isWordByte(text[i]) {
-			i--
+	const window, ones = 16, 0x0101_0101_0101_0101
+	const step = minCredential - window + 1 // Every token then covers some window.
+	for ; len(text) >= window; text = text[step:] {
+		// This passes most windows at once: they have a byte below '+', such as a space, or one beyond ASCII.
+		a, b := binary.LittleEndian.Uint64(text), binary.LittleEndian.Uint64(text[8:])
+		if (a|(a-'+'*ones)|b|(b-'+'*ones))&(0x80*ones) != 0 {
+			continue
 		}
-		if i < start {
+		if !slices.ContainsFunc(text[:window], func(c byte) bool { return !isWordByte(c) }) {
 			return true
 		}
-		start = i + 1
 	}
 	return false
 }

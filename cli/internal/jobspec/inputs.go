@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/term"
@@ -49,7 +52,7 @@ func setInput(d *Options, s Setting) error {
 	case err != nil:
 		return term.PlainError(err)
 	case info.IsDir():
-		in.Dir = os.DirFS(path)
+		in.Dir = inputDir{os.DirFS(path), path}
 	case info.Mode().IsRegular():
 		in.Open = func() (io.ReadCloser, error) { return os.Open(path) }
 	default:
@@ -62,6 +65,27 @@ func setInput(d *Options, s Setting) error {
 	d.Inputs = append(d.Inputs, in)
 	return nil
 }
+
+// An inputDir is a directory on disk that opens its files without blocking. That means nothing for a regular file, but
+// saves the four system calls with which package os would set and clear that mode.
+type inputDir struct {
+	dir  fs.FS
+	path string
+}
+
+func (d inputDir) Open(name string) (fs.File, error) {
+	local, err := filepath.Localize(name)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+	f, err := os.OpenFile(filepath.Join(d.path, local), os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+func (d inputDir) Stat(name string) (fs.FileInfo, error) { return fs.Stat(d.dir, name) }
 
 func isRegular(path string) bool {
 	info, err := os.Stat(path)
