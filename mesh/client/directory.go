@@ -170,7 +170,7 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	if m.disk != "" {
 		m.disk = path.Join(dir.disk, e.Name())
 	}
-	isTracked := m.git.tracks(m.disk)
+	isTracked := func() bool { return m.git.tracks(m.disk) } // Most files need no such search.
 	m.isChosen = m.isChosen || l.send.match(m.name)
 	m.isSkipped = m.isSkipped || l.skip.match(m.name)
 	switch {
@@ -180,17 +180,17 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 		m.isSkipped = m.isSkipped || !l.sent.has(m.disk)
 	case isNoData(l.in.Dir, m.name, e.Type()):
 		m.isNoData = true
-		if !isTracked && !m.isSkipped && !dir.isNoData {
+		if !isTracked() && !m.isSkipped && !dir.isNoData {
 			l.Hidden = append(l.Hidden, m.name)
 		}
 	}
-	isLeftOut := m.isSkipped || m.isNoData && !isTracked
+	isLeftOut := m.isSkipped || m.isNoData && !isTracked()
 	if isLeftOut && (!e.IsDir() || !l.send.nameBelow(m.name)) {
 		return nil
 	}
 
 	switch {
-	case m.isChosen, m.isAlias, isTracked && !e.IsDir():
+	case m.isChosen, m.isAlias:
 		m.doubt, m.doubted = "", ""
 	case m.doubt != "":
 	case m.git.ignored[m.disk]:
@@ -198,8 +198,13 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	case isUnknownDotFile(e.Name()) && !hubSnapshot.MatchString(m.disk):
 		m.doubt = "dot files, all of which --hidden sends"
 	}
-	if m.doubt != "" && !isTracked && m.doubted == "" {
-		m.doubted = m.name
+	if m.doubt != "" {
+		switch tracked := isTracked(); {
+		case tracked && !e.IsDir():
+			m.doubt, m.doubted = "", ""
+		case !tracked && m.doubted == "":
+			m.doubted = m.name
+		}
 	}
 	switch {
 	case m.doubt != "" && !e.IsDir() && m.doubted == m.name && isCredentialName(m.name):

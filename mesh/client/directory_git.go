@@ -41,7 +41,7 @@ func askGit(dir string) (c checkout, err error) {
 		return c, err
 	}
 	slices.Sort(c.tracked)
-	isContent := func(name string) bool { return name != dir && !slices.Contains(gitNames, path.Base(name)) }
+	isContent := func(name string) bool { return name != dir+"/." && !slices.Contains(gitNames, path.Base(name)) }
 	if top != dir && !slices.ContainsFunc(c.tracked, isContent) {
 		return c, nil
 	}
@@ -74,8 +74,9 @@ func listFiles(dir string, options ...string) (names []string, _ error) {
 		firstLine, _, _ := strings.Cut(string(failed.Stderr), "\n")
 		return nil, errors.New(firstLine)
 	}
+	prefix := strings.TrimSuffix(dir, "/") + "/"
 	for name := range strings.FieldsFuncSeq(string(out), func(r rune) bool { return r == 0 }) {
-		names = append(names, path.Join(dir, name))
+		names = append(names, prefix+strings.TrimSuffix(name, "/"))
 	}
 	return names, err
 }

@@ -44,7 +44,7 @@ var (
 // flagGroups holds the less common flags of the commands that have many. A command need not have every flag of a group.
 var flagGroups = map[string][]helpGroup{
 	"meshctl submit": {
-		{"Inputs", "hidden links encoding"},
+		{"Inputs", "send skip hidden links encoding"},
 		{"Module", "arg env stdin secret label service pool profile"},
 		{"Price", "tier max-price"},
 		{"Placement", "gpu gpus class region near max-rtt node provider overflow delegate"},

@@ -76,8 +76,8 @@ func openTable(text, column string, isTSV bool) (t table, err error) {
 	return t, err
 }
 
-// isUnquoted reports whether the quotes in the rows of a TSV file are ordinary characters. Some programs quote its cells
-// as in CSV, and others never do. It fails if both may be the case, and would give different rows.
+// isUnquoted reports whether the quotes in the rows of a TSV file are ordinary characters. Some programs quote its
+// cells as in CSV, and others never do. It fails if both may be the case, and would give different rows.
 func (t table) isUnquoted(rows string) (bool, error) {
 	for line := range strings.Lines(rows) {
 		if line != "\n" && strings.Count(line, string(t.Separator)) != t.width-1 {
