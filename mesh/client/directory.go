@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -166,9 +165,9 @@ func (l *lister) addDirectory(dir member, info fs.FileInfo) error {
 // add applies the rules that need only the name of a directory's entry.
 func (l *lister) add(dir member, e fs.DirEntry) error {
 	m := dir
-	m.name, m.isNamed = path.Join(dir.name, e.Name()), false
+	m.name, m.isNamed = strings.TrimPrefix(dir.name+"/"+e.Name(), "./"), false
 	if m.disk != "" {
-		m.disk = path.Join(dir.disk, e.Name())
+		m.disk = strings.TrimSuffix(dir.disk, "/") + "/" + e.Name()
 	}
 	isTracked := func() bool { return m.git.tracks(m.disk) } // Most files need no such search.
 	m.isChosen = m.isChosen || l.send.match(m.name)
@@ -187,6 +186,9 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	isLeftOut := m.isSkipped || m.isNoData && !isTracked()
 	if isLeftOut && (!e.IsDir() || !l.send.nameBelow(m.name)) {
 		return nil
+	}
+	if !utf8.ValidString(m.name) {
+		return fmt.Errorf("%q: the name is not UTF-8: rename the file", m.name)
 	}
 
 	switch {
@@ -217,15 +219,14 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 		l.sent.add(m.disk)
 		l.links = append(l.links, m)
 		return nil
+	case e.Type().IsRegular():
+		return l.addFile(m)
 	}
 	return l.addContent(m)
 }
 
-// addContent applies the rules that need a member's type or bytes.
+// addContent lists a member by its type, or by that of its target.
 func (l *lister) addContent(m member) error {
-	if !utf8.ValidString(m.name) {
-		return fmt.Errorf("%q: the name is not UTF-8: rename the file", m.name)
-	}
 	info, err := fs.Stat(l.in.Dir, m.name)
 	switch {
 	case err != nil:
@@ -237,10 +238,25 @@ func (l *lister) addContent(m member) error {
 		return l.addDirectory(m, info)
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a regular file; write its data to one, or pass --skip", m.name)
-	case len(l.Files) == maxFiles:
+	}
+	return l.addFile(m)
+}
+
+// addFile lists a regular file, unless it is a credential.
+func (l *lister) addFile(m member) error {
+	if len(l.Files) == maxFiles {
 		return fmt.Errorf("more than %d files", maxFiles)
 	}
-	isSecret, err := l.isCredential(m, info.Size())
+	f, err := l.in.Dir.Open(m.name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	isSecret, err := l.isCredential(m, f, info.Size())
 	switch {
 	case err != nil:
 		return err

@@ -62,18 +62,13 @@ func isCredentialName(name string) bool {
 const minCredential, maxCredential = 26, 64 << 10
 
 // isCredential reports whether a regular file has the name or the content of a credential.
-func (l *lister) isCredential(m member, size int64) (bool, error) {
-	if isCredentialName(m.name) || isCredentialName(m.disk) {
+func (l *lister) isCredential(m member, f io.Reader, size int64) (bool, error) {
+	if isCredentialName(m.name) || m.isNamed && isCredentialName(m.disk) {
 		return true, nil
 	}
 	if size < minCredential || size > maxCredential {
 		return false, nil
 	}
-	f, err := l.in.Dir.Open(m.name)
-	if err != nil {
-		return false, err
-	}
-	defer f.Close()
 	l.buffer = slices.Grow(l.buffer[:0], int(size))[:size]
 	n, err := io.ReadFull(f, l.buffer)
 	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF { // The upload notices a file that has shrunk.
