@@ -102,8 +102,20 @@ def test_ended_schedule_and_other_frozen_weights_are_named():
         train(small(), HALVES, dry_run=True, **options)
     state = small(steps=8)
     state[0][0].bias.data += 1
-    with pytest.warns(match="trained against other values of 0.bias"), pytest.warns(match="total_iters differs"):
-        train(state, HALVES[:2], **options).wait()
+    with pytest.warns(match="total_iters differs"), pytest.raises(idlemesh.InvalidInput, match="frozen.* 0.bias"):
+        train(state, HALVES[:2], **options)
+    with pytest.raises(idlemesh.InvalidInput, match="strict=False"):
+        idlemesh.Run(earlier.id, *state).load()
+    assert not state[1].state
+
+    state = small(steps=8)
+    with pytest.warns(match="total_iters differs"):
+        later = train(state, HALVES[:2], **options)
+    state[0][0].bias.data += 1
+    with pytest.raises(idlemesh.InvalidInput, match="strict=False"):
+        later.wait()
+    with pytest.warns(match="trained against other values of 0.bias"):
+        later.load(strict=False)
     assert state[1].param_groups[0]["lr"] == pytest.approx(0.075)
     assert state[1].state[state[0][1].bias]["step"] == 8
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import torch
 
-from .._base.errors import listed, warn
+from .._base.errors import InvalidInput, listed, warn
 from .._base.tree import checksum
 from .._capture.objects import Finder, Path, is_below, is_optimizer, name_of
 from .._capture.side_effects import ABSENT, is_plain_value
@@ -141,10 +141,24 @@ def own_schedules(header: Header, finder: Finder) -> set[Path]:
     return groups | schedulers
 
 
-def warn_of_frozen(header: Header, finder: Finder) -> None:
-    """Warns of the tensors that the run has only read, and that have other elements now."""
+def check_frozen(header: Header, finder: Finder, is_strict: bool) -> None:
+    """Warns of the tensors that the run has only read, and that have other elements now.
+
+    With is_strict, it refuses if such a tensor belongs to a module, because the trained weights would not fit it.
+    """
     tensors = {name: finder.find(header.originals[name]) for name in header.frozen}
     present = {name: x for name, x in tensors.items() if isinstance(x, torch.Tensor)}
     others = [name for name, x in present.items() if checksum(x) != header.frozen[name]]
+    weights = [name for name in others if _is_weight(header.originals[name], finder)]
+    if weights and is_strict:
+        raise InvalidInput(
+            f"the run was trained against other frozen weights than {listed(weights)}; create them as for the run, "
+            "such as with its seed, or call the run's load(strict=False) to combine the two"
+        )
     if others:
         warn(f"the run was trained against other values of {listed(others)} than these objects have")
+
+
+def _is_weight(path: Path, finder: Finder) -> bool:
+    is_in_module = len(path) > 1 and isinstance(finder.find(path[:-1]), torch.nn.Module)
+    return is_in_module or isinstance(finder.find(path), torch.nn.Parameter)

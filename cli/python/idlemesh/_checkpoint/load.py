@@ -27,13 +27,16 @@ _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
 
 
-def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
-    """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite."""
+def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint, is_strict: bool) -> None:
+    """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite.
+
+    With is_strict, their frozen weights must be the run's too.
+    """
     foreign = edits.foreign_optimizers(checkpoint.header, Finder(roots))
     loader = Loader(roots, checkpoint, checkpoint.tensors.__getitem__, foreign)
     for (name, _), target in loader.tensors.items():
         _check_elements(name, checkpoint.tensors[name], target)
-    edits.warn_of_frozen(checkpoint.header, Finder(roots))
+    edits.check_frozen(checkpoint.header, Finder(roots), is_strict)
     for (name, _), target in loader.tensors.items():
         target.detach().copy_(checkpoint.tensors[name])
     loader.apply(checkpoint.leaves)

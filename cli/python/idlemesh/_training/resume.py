@@ -125,9 +125,11 @@ class Start:
             return checkpoint.tensors[name] if is_small else torch.zeros(()).expand(shape)
 
         loaded = self._loaded
-        if loaded and loaded.header.key == checkpoint.header.key and loaded.next_stream != checkpoint.next_stream:
+        is_loaded = loaded is not None and loaded.header.key == checkpoint.header.key
+        if loaded and is_loaded and loaded.next_stream != checkpoint.next_stream:
             warn("resume replaces the checkpoint that was loaded by another; leave it out to train on from the first")
-        edits.warn_of_frozen(checkpoint.header, Finder(self._loop.roots))
+        # Objects that have the run's tensors already have got any other frozen weights from the user.
+        edits.check_frozen(checkpoint.header, Finder(self._loop.roots), is_strict=not is_loaded)
         replaced = {path for path, leaf in own.items() if edits.kind_of(leaf) != "dict"}
         self.loader = Loader(self._loop.roots, checkpoint, stand_in, replaced.union(spared))
         self.loader.apply({path: leaf for path, leaf in leaves.items() if path not in own})

@@ -301,12 +301,13 @@ class Run(Job):
             if not self._feed(status):
                 return self._status_from(status)
 
-    def load(self, checkpoint: Which = None) -> int:
+    def load(self, checkpoint: Which = None, *, strict: bool = True) -> int:
         """Loads a checkpoint and the metrics up to it, whether the run goes on or has ended in any way.
 
         Args:
             checkpoint: One that the run has kept: the number of an epoch, a rule such as "min val_loss", or an item of
                 checkpoints. The default is the latest.
+            strict: Whether to refuse objects whose frozen weights differ from those that the run was trained with.
 
         Returns:
             The number of training steps up to the checkpoint, which is also the attribute steps.
@@ -315,7 +316,7 @@ class Run(Job):
             NotFound: There is no such checkpoint yet.
             InvalidInput: The run's tensors do not fit the objects, which are then unchanged.
         """
-        self._load(checkpoint, None if self._file else self._job_status())
+        self._load(checkpoint, None if self._file else self._job_status(), strict)
         if checkpoint is not None:
             self._has_final_state = False
         return self.steps
@@ -380,7 +381,7 @@ class Run(Job):
         checkpoint.objects = self._objects
         return checkpoint
 
-    def _load(self, which: Which, status: JobStatus | None) -> None:
+    def _load(self, which: Which, status: JobStatus | None, is_strict: bool = True) -> None:
         """Loads a checkpoint into the user's objects, and sets the metrics.
 
         It then erases a job with no_retention that has ended, unless another part of the run has to follow it.
@@ -397,7 +398,7 @@ class Run(Job):
         else:
             checkpoint = self._checkpoint(which, status, is_whole=True)
             job = checkpoint.job
-            self._load_checkpoint(checkpoint)
+            self._load_checkpoint(checkpoint, is_strict)
             if which is None and status is not None and has_finished(status) and not is_paused(status):
                 saved_tensors.discard(span.job for span in checkpoint.spans)
         self.losses = self.metrics.get("loss", [])
@@ -408,12 +409,12 @@ class Run(Job):
         if self._ended_as or not is_paused(status):
             meshctl.run("job", "erase", "--", job)
 
-    def _load_checkpoint(self, checkpoint: "Checkpoint") -> None:
+    def _load_checkpoint(self, checkpoint: "Checkpoint", is_strict: bool) -> None:
         from .._checkpoint.load import load_state
         from .results import tensors_of
 
         tensors = tensors_of(checkpoint, self._tensors_by_job)
-        load_state(self._roots, checkpoint)
+        load_state(self._roots, checkpoint, is_strict)
         if self._stream is not None:
             self._stream.preparation.note_load()
         is_validated = checkpoint.is_final if checkpoint.history.is_legacy else checkpoint.position.evaluating is None
