@@ -7,7 +7,7 @@ model = $move
 optimizer = make_optimizer(model)
 scheduler = make_scheduler(optimizer)
 uses_amp = $amp and device == "cuda"
-scaler = torch.amp.GradScaler(enabled=uses_amp)
+scaler = torch.amp.GradScaler(init_scale=2.0, growth_interval=3, enabled=uses_amp)
 at("begin", model, optimizer)
 for epoch in range($epochs):
     model.train()

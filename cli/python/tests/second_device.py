@@ -274,7 +274,7 @@ def install():
     torch.autograd.set_multithreading_enabled(False)  # Otherwise hooks would run on the device's own thread.
     _replace_cuda(module)
     _replace_frameworks()
-    _override(torch.amp.GradScaler, enabled=False)
+    _override(torch.amp.GradScaler, device="cpu")
     initialize = torch.autocast.__init__
     torch.autocast.__init__ = lambda context, *_, **__: initialize(context, "cpu", None, False)
     load = torch.load

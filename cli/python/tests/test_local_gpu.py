@@ -36,7 +36,9 @@ with torch.device("cuda"):
 model = torch.nn.DataParallel(torch.compile(model.to(device), mode="max-autotune"))
 optimizer = torch.optim.AdamW(model.parameters(), fused=True)
 scaler = torch.amp.GradScaler("cuda")
+scaler.load_state_dict({})
 start, end = torch.cuda.Event(enable_timing=True), torch.cuda.Event(enable_timing=True)
+assert list(model.module.state_dict()) == ["_orig_mod.weight", "_orig_mod.bias"]
 start.record()
 for x in torch.utils.data.DataLoader(torch.randn(8, 4, device="cuda", generator=generator), 4, pin_memory=True):
     with torch.autocast("cuda", torch.float16), torch.cuda.device(0), torch.cuda.stream(torch.cuda.Stream()):
@@ -46,7 +48,8 @@ for x in torch.utils.data.DataLoader(torch.randn(8, 4, device="cuda", generator=
     scaler.update()
 scaler.scale(model(x.type("torch.cuda.FloatTensor")).sum() * torch.nan).backward()
 scaler.step(optimizer)
-assert model.module.bias.isfinite()
+scaler.update()
+assert model.module.bias.isfinite() and scaler.state_dict()["scale"] < 65536
 end.record()
 torch.cuda.synchronize()
 torch.cuda.empty_cache()
@@ -81,6 +84,62 @@ assert legacy.new(3).is_cuda and legacy.new_tensor([1]).is_cuda and not legacy.t
 
 def test_functions_of_cuda(tmp_path):
     assert run(tmp_path, CUDA).summary["training_batches"] == 3
+
+
+KEPT = """
+import json, multiprocessing, threading, idlemesh, pytest, torch
+
+model = torch.nn.Linear(3, 2).cuda()
+x = torch.ones(4, 3, device="cuda:0")
+for name in ("cuda:1", "cude", "mps", 1):
+    for use in (x.to, x.cuda, model.to, model.cuda, torch.cuda.set_device, lambda d: torch.zeros(1, device=d)):
+        pytest.raises(RuntimeError, use, name)
+pytest.raises(idlemesh.Unsupported, torch.cuda.CUDAGraph)
+with torch.inference_mode(), torch.inference_mode(False):
+    assert model(x).requires_grad
+
+def draw(results):
+    results.put(torch.randn(2, device="cuda").tolist())
+
+def in_two_forks():
+    context = multiprocessing.get_context("fork")
+    results = context.SimpleQueue()
+    for _ in range(2):
+        context.Process(target=draw, args=(results,)).start()
+    return results.get(), results.get()
+
+first, second = in_two_forks()
+assert first != second
+torch.manual_seed(0)
+first, second = in_two_forks()
+assert first == second
+
+def numbers():
+    torch.manual_seed(0)
+    return [torch.rand(1).item() for _ in range(3000)]
+
+def make_noise():
+    while not done.is_set():
+        torch.randn_like(torch.rand(20_000, device="cuda")).bernoulli_(torch.rand(1, device="cuda"))
+
+alone, done = numbers(), threading.Event()
+threading.Thread(target=make_noise).start()
+beside = numbers()
+done.set()
+assert beside == alone
+
+backend = type(model.bias).backend
+timed = torch.cuda.Event(enable_timing=True)
+for wait in (torch.cuda.synchronize, torch.cuda.current_stream().synchronize, timed.record):
+    y = model(x)
+    assert not backend.is_stored(y)
+    wait()
+    assert backend.is_stored(y)
+"""
+
+
+def test_rules_of_a_gpu_hold(tmp_path):
+    run(tmp_path, KEPT)
 
 
 LLAMA = """

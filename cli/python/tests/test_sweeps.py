@@ -35,6 +35,25 @@ if __name__ == "__main__":
 """
 
 
+LATER_OPTIONS = """
+import idlemesh, pytest
+
+if __name__ == "__main__":
+    context = multiprocessing.get_context("fork")
+    idlemesh.attach(max_total=0.2)
+    with context.Pool(1) as used, context.Pool(1) as idle:
+        used.apply(trial, [0.1])
+        idlemesh.attach(region="nowhere", timeout="5s")
+        pytest.raises(idlemesh.InvalidInput, used.apply, trial, [0.1]).match("start a new pool")
+        pytest.raises(idlemesh.Error, idle.apply, trial, [0.1]).match("region")
+"""
+
+
+def test_workers_of_an_earlier_pool_never_train_with_outdated_options(tmp_path):
+    outcome = run_locally(tmp_path / "script", TRIAL + LATER_OPTIONS)
+    assert outcome.code == 0, outcome.stderr
+
+
 def launch(directory, *arguments):
     command = [sys.executable, "-m", "idlemesh", *arguments]
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)

@@ -21,6 +21,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from .._base import cache
 from .._base.errors import Unsupported, warn
 from .._base.tree import Array
+from .._capture.drawing import call_drawing_from, generator_from
 from .._capture.environment import OnCPU
 from .._capture.function import Batch, Function, Tracer
 from .._capture.objects import find, is_optimizer, name_of
@@ -413,11 +414,11 @@ class GraphInterpreter(Interpreter):
         return linear_loss_and_gradients(x, weight, bias, target, ignored, _matmul, trains)
 
     def call_function(self, target: Any, args: Any, kwargs: Any) -> Any:
-        if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:
-            torch.default_generator.manual_seed(0)
         # The graph's values have no strides. Copying each transposed weight at once would double a model's memory.
         if getattr(target, "overloadpacket", None) not in _TAKE_ANY_STRIDES:
             args, kwargs = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, (args, kwargs))
+        if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:
+            return call_drawing_from(generator_from(0), target, args, kwargs)
         result = call_in_float32(target, args, kwargs)
         # The runner fills a new tensor with zeros. Here it could get the memory that eager PyTorch has just freed.
         return result.zero_() if "empty" in target.__name__ else result

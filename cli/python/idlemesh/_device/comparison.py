@@ -4,6 +4,7 @@ Only a graph whose inputs have not reached the device yet is compared, so the co
 """
 
 import math
+from dataclasses import replace
 
 import torch
 from torch.fx import GraphModule
@@ -64,14 +65,11 @@ class _Comparison:
         return self._inputs.get(self._outputs[name], torch.zeros(()))
 
     def _outcomes(self, inputs: dict[Buffer, torch.Tensor]) -> tuple[Outcome, Outcome]:
-        state = torch.default_generator.get_state()
-        try:
-            with SameValues((), {}, self._seconds):
-                eager = evaluate(self._segment.entries, inputs.__getitem__, set(self._outputs.values()))
-            want = {name: eager[buffer] for name, buffer in self._outputs.items()}
-            results = GraphInterpreter(self._graph).call([*inputs.values(), torch.zeros(0)])
-        finally:
-            torch.default_generator.set_state(state)
+        entries = [replace(entry, seed=None) for entry in self._segment.entries]  # SameValues draws for them.
+        with SameValues((), {}, self._seconds):
+            eager = evaluate(entries, inputs.__getitem__, set(self._outputs.values()))
+        want = {name: eager[buffer] for name, buffer in self._outputs.items()}
+        results = GraphInterpreter(self._graph).call([*inputs.values(), torch.zeros(0)])
         return want, dict(zip(self._outputs, results, strict=True))
 
     def _perturbed(self, seed: int, size: float) -> tuple[Outcome, Outcome]:

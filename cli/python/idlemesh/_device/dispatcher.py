@@ -17,6 +17,7 @@ from torch.utils._python_dispatch import _disable_current_modes
 from .._base.errors import Error
 from .._base.source import Location, here
 from .._capture import overlap
+from .._capture.drawing import call_drawing_from, generator_from
 from .._capture.foreach import call_for_each
 from .._capture.function import dense_layout
 from .._capture.placeholder import Layout
@@ -27,7 +28,6 @@ from .._ops.aten import aten, functional_variant, name_of, tensors_in
 from .._ops.checks import Failure, check_elements, has_element_check
 from .buffers import Buffer, Entry, Owner, Value, Zeros
 from .collector import Collector
-from .eager import seeded
 from .executor import Executor
 from .memory import have_same_bytes, is_loan_in_use, note_loan
 from .names import CPU, GPU, named
@@ -432,8 +432,8 @@ class Dispatcher:
             return self._enqueue(signature, tensors, scalars, seed, args, kwargs)
         if route is Route.CONSTANT:
             return signature.results
-        with seeded(seed):
-            return self.run_on_client(op, args, kwargs, None if route is Route.READ else _reason(tensors, kwargs))
+        reason = None if route is Route.READ else _reason(tensors, kwargs)
+        return self.run_on_client(op, args, kwargs, reason, generator_from(seed))
 
     def _enqueue(
         self,
@@ -577,7 +577,14 @@ class Dispatcher:
         expanded: DeviceTensor = self.call(aten.expand.default, (copy, list(tensor.shape)), {})
         return expanded
 
-    def run_on_client(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], reason: str | None) -> Any:
+    def run_on_client(
+        self,
+        op: Any,
+        args: Sequence[Any],
+        kwargs: dict[str, Any],
+        reason: str | None,
+        generator: torch.Generator | None = None,
+    ) -> Any:
         """Waits for a call's operands, and runs it with PyTorch. A reason is shown in a notice about that cost."""
         with self.outside_script():
             own = [x for x in tensors_in([args, *kwargs.values()]) if isinstance(x, DeviceTensor)]
@@ -588,7 +595,7 @@ class Dispatcher:
             hosts = {id(x): x._value.within(x._value.buffer.mirror) for x in own}  # type: ignore[arg-type]
             before = [_place(hosts[id(x)]) for x in written]
             host_args, host_kwargs = pytree.tree_map_only(DeviceTensor, lambda x: hosts[id(x)], (list(args), kwargs))
-            result = op(*host_args, **host_kwargs)
+            result = call_drawing_from(generator, op, host_args, host_kwargs)
 
             for tensor, place in zip(written, before):
                 self._store(tensor, hosts[id(tensor)], place)

@@ -13,11 +13,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from .._capture.drawing import call_drawing_from, generator_from, with_generator
 from .._capture.signatures import draw_seed
 from .._ops.aten import aten, bind, tensors_in
 from .dispatcher import Dispatcher, can_move
-from .eager import seeded
-from .generators import drawing_on, generator_of
+from .generators import generator_of
 from .names import CPU, GPU, named
 from .tensor import DeviceTensor, with_device
 
@@ -45,8 +45,9 @@ class Draws:
             is_repeated = bool(on_mesh) and self._dispatcher.is_generating
             if (is_large and device is GPU or is_repeated) and self._dispatcher.has_mesh:
                 return self._on_runner(op, args, kwargs, device, is_on_mesh=bool(on_mesh))
-            with drawing_on(device):
-                return self._on_client(op, args, kwargs, device, on_mesh) if on_mesh else op(*args, **kwargs)
+            if on_mesh:
+                return self._on_client(op, args, kwargs, device, on_mesh)
+            return call_drawing_from(generator_of(device), op, args, kwargs)
 
     def _on_runner(
         self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], device: torch.device, is_on_mesh: bool
@@ -61,8 +62,7 @@ class Draws:
             return self._dispatcher.call(op, args, options, seed=seed)
         first, *rest = args
         if not can_move(first):
-            with seeded(seed):
-                return op(*args, **options)
+            return call_drawing_from(generator_from(seed), op, args, options)
         moved = self._dispatcher.move(first.clone(), device)
         result = self._dispatcher.call(op, (moved, *rest), options, seed=seed)
         return first.copy_(self._dispatcher.read(moved)) if result is moved else result
@@ -71,19 +71,22 @@ class Draws:
         self, op: Any, args: Sequence[Any], kwargs: dict[str, Any], device: torch.device, on_mesh: list[DeviceTensor]
     ) -> Any:
         """Gives PyTorch's numbers to a call on the mesh, without a wait if they do not depend on its operands."""
+        generator = generator_of(device)
+        args, kwargs = with_generator(generator, op, args, kwargs)
         first, *rest = args
         packet = op.overloadpacket
         if op is aten.bernoulli_.float:
             return first.copy_(self._uploaded_mask(op(_host_like(first), *rest, **kwargs)))
         if (packet in _FILLS or packet in _LIKES) and len(on_mesh) == 1 and on_mesh[0] is first:
             options = {**kwargs, "device": CPU} if named(kwargs.get("device")) is GPU else kwargs
-            drawn = op(_host_like(first), *rest, **options)
+            drawn = call_drawing_from(generator, op, [_host_like(first), *rest], options)
             return first.copy_(drawn) if packet in _FILLS else with_device(drawn, device)
         formula = _FORMULAS.get(op)
         is_plain = all(x.dtype is torch.float32 and x.numel() for x in tensors_in(args))
         result = formula(*bind(op, args, kwargs).values()) if formula is not None and is_plain else None
         if result is None:
-            return self._dispatcher.run_on_client(op, args, kwargs, "its random numbers depend on its operands")
+            reason = "its random numbers depend on its operands"
+            return self._dispatcher.run_on_client(op, args, kwargs, reason, generator)
         return result
 
     def _uploaded_mask(self, mask: Tensor) -> Tensor:

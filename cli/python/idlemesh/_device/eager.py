@@ -1,11 +1,11 @@
 """Runs queued calls with PyTorch on the client."""
 
-from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Container, Sequence
 from typing import Any
 
 import torch
 
+from .._capture.drawing import call_drawing_from, generator_from
 from .._capture.recording import arguments, flattened
 from .._ops.aten import aten
 from .buffers import Buffer, Entry, Weight, Zeros
@@ -45,8 +45,7 @@ def evaluate(
         args, kwargs = arguments(signature.call, operands.__getitem__, entry.scalars.__getitem__)
         if signature.op is aten._ctc_loss_backward.Tensor:
             args = _with_ctc_table(*args)
-        with seeded(entry.seed):
-            results = flattened(signature.op(*args, **kwargs))
+        results = flattened(call_drawing_from(generator_from(entry.seed), signature.op, args, kwargs))
         if "empty" in signature.op.__name__:  # The runner fills a new tensor with zeros.
             results[0].zero_()
         created = (result for result, layout in zip(results, signature.created) if layout is not None)
@@ -65,17 +64,3 @@ def _with_ctc_table(gradient: torch.Tensor, *args: Any) -> list[Any]:
     """Repeats the forward pass of the CTC loss, whose table the mesh leaves out. PyTorch's kernel would overrun it."""
     operands, options = args[:4], args[6:]
     return [gradient, *operands, *aten._ctc_loss.Tensor(*operands, *options), *options]
-
-
-@contextmanager
-def seeded(seed: int | None) -> Iterator[None]:
-    """Makes PyTorch draw from a seed within the context, if there is one."""
-    if seed is None:
-        yield
-        return
-    state = torch.default_generator.get_state()
-    torch.default_generator.manual_seed(seed)
-    try:
-        yield
-    finally:
-        torch.default_generator.set_state(state)

@@ -1,9 +1,7 @@
 """The GPU's random generator. As on a real GPU, its numbers neither depend on the CPU's generator nor advance that."""
 
-import threading
+import os
 import zlib
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Self
 
 import torch
@@ -24,8 +22,32 @@ class GpuGenerator(torch.Generator):
         return super().initial_seed() ^ _SALT
 
 
-GPU_GENERATOR = GpuGenerator()
-_lock = threading.RLock()
+class _DefaultGenerator(GpuGenerator):
+    """The generator of the process's GPU. Until the script seeds it, each forked process gets numbers of its own."""
+
+    _is_seeded = False
+    _forks = 0
+
+    def manual_seed(self, seed: int) -> Self:
+        self._is_seeded = True
+        return super().manual_seed(seed)
+
+    def derive_seed(self, source: bytes) -> None:
+        super().manual_seed(zlib.crc32(source))
+        self._is_seeded = False
+
+    def count_fork(self) -> None:
+        self._forks += 1
+
+    def leave_parent(self) -> None:
+        """Derives a child's seed from its place among the forks, so that a continued script draws the same numbers."""
+        if not self._is_seeded:
+            self.derive_seed(f"{self.initial_seed()} {self._forks}".encode())
+
+
+GPU_GENERATOR = _DefaultGenerator()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=GPU_GENERATOR.count_fork, after_in_child=GPU_GENERATOR.leave_parent)
 
 
 def generator_of(device: torch.device) -> torch.Generator:
@@ -34,21 +56,4 @@ def generator_of(device: torch.device) -> torch.Generator:
 
 def seed_gpu_from_cpu() -> None:
     """Makes the GPU's numbers follow from the seeds that were set before a session has opened."""
-    GPU_GENERATOR.manual_seed(zlib.crc32(torch.default_generator.get_state().numpy().data))
-
-
-@contextmanager
-def drawing_on(device: torch.device) -> Iterator[None]:
-    """Makes the calls within the context, which run on the client, draw from a device's generator."""
-    if device is not GPU:
-        yield
-        return
-    default = torch.default_generator
-    with _lock:
-        state = default.get_state()
-        default.set_state(GPU_GENERATOR.get_state())
-        try:
-            yield
-        finally:
-            GPU_GENERATOR.set_state(default.get_state())
-            default.set_state(state)
+    GPU_GENERATOR.derive_seed(torch.default_generator.get_state().numpy().tobytes())

@@ -90,6 +90,7 @@ class Moves:
         return func(*args, **kwargs)
 
     def _cuda(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        named(args[1] if len(args) > 1 else kwargs.get("device"))  # This refuses a second GPU.
         return self.move(args[0], GPU, memory_format=kwargs.get("memory_format", torch.preserve_format))
 
     def _type_as(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:

@@ -5,6 +5,7 @@ move copies and where its gradient goes. It has the CPU's type, so nothing loads
 CUDA has. The user's own files see it as `cuda:0`.
 """
 
+import functools
 import sys
 from typing import Any
 
@@ -22,13 +23,28 @@ def is_device(x: Any) -> bool:
 
 
 def named(device: Any) -> Any:
-    """Returns CPU or GPU for an argument that names any device but meta. Any other argument is returned as it is."""
+    """Returns CPU or GPU for an argument that names one of them. It returns meta and any other argument as they are.
+
+    A device that is misspelt or absent raises RuntimeError, as it does on a machine with one GPU.
+    """
     if not is_device(device):
         return device
-    text = str(device)
-    if text == "meta":
-        return device
-    return CPU if text == "cpu" else GPU
+    return _parse(f"cuda:{device}" if type(device) is int else str(device)) or device
+
+
+@functools.cache
+def _parse(name: str) -> torch.device | None:
+    with torch._C.DisableTorchFunction():
+        device = torch.device(name)
+    if device.type == "meta":
+        return None
+    if device.type == "cpu":
+        return GPU if device == GPU else CPU
+    if device.type != "cuda":
+        raise RuntimeError(f"{name} is not available; Idlemesh's GPU is cuda:0")
+    if device.index:
+        raise RuntimeError(f"CUDA error: invalid device ordinal {device.index}; Idlemesh gives a process only cuda:0")
+    return GPU
 
 
 def is_asked_by_user() -> bool:

@@ -51,7 +51,7 @@ class Session:
         """The precision of the job. It may change until the first work is sent."""
         self.statistics = Statistics()
         self.before_training: Callable[[], None] = lambda: None
-        """A function that is called when a process without the mesh creates an optimizer."""
+        """A function that is called when the process creates an optimizer, unless it is a loader's worker."""
         self._compares = compare
         self._is_dry_run = dry_run
         self._optimizers: weakref.WeakSet[torch.optim.Optimizer] = weakref.WeakSet()
@@ -89,6 +89,11 @@ class Session:
         self._dispatcher.step.model_depth = 0  # An interrupt may have skipped the end of a call.
         self._dispatcher.finish()
 
+    def synchronize(self) -> None:
+        """Waits until the device has run the queue, as torch.cuda.synchronize does. A dry run goes on to its quote."""
+        if self.has_mesh and not self._is_dry_run:
+            self._dispatcher.finish()
+
     @property
     def on_quote(self) -> Callable[[Quote], None] | None:
         """A function that gets the quote of the first optimizer step, or of the first work if that is an evaluation."""
@@ -119,7 +124,7 @@ class Session:
         self._undo.callback(before_tracing.remove, self._placement.bring_back)
         patch(torch.nn.Module, "_call_impl", self._call_module)
         patch(torch.nn.Module, "to", self._move_module)
-        patch(torch.nn.Module, "cuda", functools.partial(self._move_module_to, GPU))
+        patch(torch.nn.Module, "cuda", self._move_module_to_gpu)
         patch(torch.nn.Module, "cpu", functools.partial(self._move_module_to, CPU))
         patch(torch.nn.Module, "share_memory", self._share_module)
         arrays.note_sources(self._undo)
@@ -228,6 +233,10 @@ class Session:
             return move(module, *args, **kwargs)
         return self._move_module_to(target, move, module, *args, **kwargs)
 
+    def _move_module_to_gpu(self, move: Any, module: torch.nn.Module, device: Any = None) -> Any:
+        named(device)  # A second GPU is refused before any parameter has moved.
+        return self._move_module_to(GPU, move, module, device)
+
     def _move_module_to(self, device: Any, move: Any, module: torch.nn.Module, /, *args: Any, **kwargs: Any) -> Any:
         if not hosts.is_tracing():
             self._placement.rename(module.parameters(), device)
@@ -242,14 +251,11 @@ class Session:
 
     def _add_parameters(self, add: Any, optimizer: torch.optim.Optimizer, group: dict[str, Any]) -> None:
         add(optimizer, group)
-        self._claim_device()
+        # A loader can have many workers, so none of them gets a device.
+        if torch.utils.data.get_worker_info() is None and not hosts.is_tracing():
+            self.before_training()
         if self._may_move():
             self._placement.move_tensors(optimizer.param_groups[-1]["params"])
-
-    def _claim_device(self) -> None:
-        """Asks for a device in a child process, unless that is a loader's worker, of which there can be many."""
-        if not self.has_mesh and torch.utils.data.get_worker_info() is None and not hosts.is_tracing():
-            self.before_training()
 
     def _before_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         self._optimizers.add(optimizer)
@@ -271,7 +277,7 @@ def _with_default(
 
 def _enter_without_gradients(_: Any, mode: Any) -> None:
     """Replaces inference mode by no_grad, because an inference tensor could not be a view of a device tensor."""
-    mode._plain = torch.set_grad_enabled(torch.is_grad_enabled() and not mode.mode)
+    mode._plain = torch.set_grad_enabled(not mode.mode)
 
 
 def _prefer_fused(fused: Any, plain: Any, parameters: list[torch.Tensor], *args: Any, **options: Any) -> Any:

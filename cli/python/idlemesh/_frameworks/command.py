@@ -26,7 +26,14 @@ class Command(NamedTuple):
 
     @classmethod
     def inherited(cls) -> "Command | None":
-        return cls(*json.loads(os.environ[VARIABLE])) if VARIABLE in os.environ else None
+        """Returns the current settings of the command that this process belongs to.
+
+        The environment only says where they are, because a fork server or a pool keeps the one that it started with.
+        """
+        if VARIABLE not in os.environ:
+            return None
+        account, author = json.loads(os.environ[VARIABLE])
+        return cls(*json.loads(Budget(Path(account)).settings(author)))
 
     @classmethod
     def begin(cls, attachment: Attachment, id: str) -> "Command":
@@ -39,7 +46,8 @@ class Command(NamedTuple):
         else:
             process, account = outer.process, outer.account
         command = cls(process, account, options, attachment.precision, attachment.compare, attachment.dry_run)
-        os.environ[VARIABLE] = json.dumps(command, default=os.fspath)
+        command.budget.save_settings(json.dumps(command, default=os.fspath))
+        os.environ[VARIABLE] = json.dumps([account, os.getpid()])
         return command
 
     @property

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from .._base.errors import Error, warn
+from .._base.errors import Error, InvalidInput, warn
 from .._base.progress import say
 from .._client.jobs import Quote
 from .._remote import history
@@ -77,8 +77,11 @@ class Driver:
 
     def _claim_device(self) -> None:
         """Gives a child process a run of its own within its command's budget, which ends when the process exits."""
+        if self._session is None or self._session.has_mesh:
+            self._require_current_options()
+            return
         command = Command.inherited()
-        if command is None or self._session is None:
+        if command is None:
             return
         attachment = self.attachment
         attachment.options = command.options
@@ -96,6 +99,12 @@ class Driver:
         # The first finalizer registers the exit handler that removes temporary files, which must outlast the session.
         weakref.finalize(self, int).detach()
         atexit.register(self._end_child, os.getpid())
+
+    def _require_current_options(self) -> None:
+        """Refuses to train in a child's job if the command has since got other options, such as a region."""
+        current = Command.inherited() if self.is_child and self._command is not None else None
+        if current is not None and current.options != self.attachment.options:
+            raise InvalidInput("the options have changed since this process got its device; start a new pool")
 
     def _end_child(self, process: int) -> None:
         """Waits for a child's queue. If that fails, so does the process, although its script has ended."""
@@ -138,7 +147,7 @@ class Driver:
         session.open(self.is_child and self._command is None)
         self._session = session
         attachment._sessions.append(session.statistics)
-        local_gpu.emulate(self._undo)
+        local_gpu.emulate(session.synchronize, self._undo)
         if not attachment.is_script and GENERATION in sys.modules:  # The launcher patches it at its import.
             patch_generation(self.session, sys.modules[GENERATION], self._undo)
 

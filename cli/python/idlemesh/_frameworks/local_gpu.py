@@ -5,24 +5,24 @@ driver. To them, the GPU's tensors are on a second CPU; see _device/names.py.
 """
 
 import functools
-import inspect
 import itertools
-import math
 import sys
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NoReturn
 
 import torch
 import torch._dynamo  # It inspects the real functions when it is imported, which every optimizer causes.
 
+from .._base.errors import Unsupported
 from .._base.patching import assign, overriding, wrap
 from .._base.source import is_users
 from .._device.generators import GPU_GENERATOR, GpuGenerator
 from .._device.names import GPU, named
 from .._device.tensor import device_of, on_host
+from .scaler import patch_scaler
+from .streams import Event, Stream
 
 # No provider is chosen before the first step, so these describe a typical one.
 _NAME, _MEMORY, _CAPABILITY, _PROCESSORS = "Idlemesh", 24 << 30, (8, 9), 128
@@ -35,11 +35,8 @@ _COMMANDS = (
     "reset_max_memory_allocated",
     "reset_max_memory_cached",
     "reset_peak_memory_stats",
-    "set_device",
-    "set_device_index",
     "set_per_process_memory_fraction",
     "set_stream",
-    "synchronize",
 )
 _COUNTERS = (
     "current_device",
@@ -62,41 +59,6 @@ _EVENT_COUNTS = ("num_alloc_retries", "num_device_alloc", "num_device_free", "nu
 _GPU_STATE = "_gpu_state"
 
 _Generator = torch.Generator
-
-
-class _Stream:
-    """Stands for a CUDA stream. The mesh runs all operations in order, so nothing has to wait."""
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, *_: object) -> None:
-        pass
-
-    def query(self) -> bool:
-        return True
-
-    def synchronize(self, *_: Any) -> None:
-        pass
-
-    def record_event(self, event: "_Event | None" = None) -> "_Event":
-        event = event or _Event()
-        event.record()
-        return event
-
-    wait_event = wait_stream = wait = synchronize
-
-
-class _Event(_Stream):
-    """Stands for a CUDA event, and reads the client's clock."""
-
-    _time = 0.0
-
-    def record(self, *_: Any) -> None:
-        self._time = time.perf_counter()
-
-    def elapsed_time(self, end: "_Event") -> float:
-        return 1000 * (end._time - self._time)
 
 
 def _stand_in(original: type, create: Callable[..., Any]) -> type:
@@ -131,10 +93,10 @@ def _tensor_type(name: str) -> type:
     return _TensorType(name, (), {"__module__": "torch.cuda", "on_cpu": on_cpu, "dtype": on_cpu.dtype, "is_cuda": True})
 
 
-def emulate(undo: ExitStack) -> None:
-    """Changes PyTorch until undo is closed."""
+def emulate(synchronize: Callable[[], None], undo: ExitStack) -> None:
+    """Changes PyTorch until undo is closed. synchronize returns when the device has run all that is queued."""
     for module in (torch.cuda, torch.cuda.random, torch.accelerator):
-        for name, function in _functions().items():
+        for name, function in _functions(synchronize).items():
             if hasattr(module, name):
                 assign(module, name, function, undo)
     assign(torch.backends.mps, "is_available", _returning(False), undo)
@@ -142,13 +104,19 @@ def emulate(undo: ExitStack) -> None:
         assign(torch.cuda, f"{name}Tensor", _tensor_type(f"{name}Tensor"), undo)
     wrap(torch, "set_default_tensor_type", _set_default_type, undo)
 
+    def event(_: Any = None, enable_timing: bool = False, *__: Any, **___: Any) -> Event:
+        return Event(synchronize, enable_timing)
+
+    stream = _creating(functools.partial(Stream, synchronize))
     # Libraries derive from these classes, so the classes stay, and only their instances are replaced.
-    for kind, stand_in in ((torch.cuda.Event, _Event), (torch.cuda.Stream, _Stream)):
-        assign(kind, "__new__", staticmethod(_creating(stand_in)), undo)
-    for name in ("__init__", "__enter__", "__exit__"):
+    assign(torch.cuda.Event, "__new__", staticmethod(event), undo)
+    assign(torch.cuda.Stream, "__new__", staticmethod(stream), undo)
+    assign(torch.cuda.CUDAGraph, "__new__", staticmethod(_refuse_graph), undo)
+    assign(torch.cuda.device, "__init__", lambda _, device: _select(device), undo)
+    for name in ("__enter__", "__exit__"):
         assign(torch.cuda.device, name, _returning(None), undo)
-    assign(torch, "Event", _stand_in(torch.Event, _creating(_Event)), undo)
-    assign(torch, "Stream", _stand_in(torch.Stream, _creating(_Stream)), undo)
+    assign(torch, "Event", _stand_in(torch.Event, event), undo)
+    assign(torch, "Stream", _stand_in(torch.Stream, stream), undo)
     assign(torch.Tensor, "record_stream", _returning(None), undo)
 
     assign(torch, "Generator", _stand_in(_Generator, _generator), undo)
@@ -157,13 +125,12 @@ def emulate(undo: ExitStack) -> None:
         wrap(module, "get_rng_state", _get_both_states, undo)
         wrap(module, "set_rng_state", _set_both_states, undo)
 
-    assign(torch, "compile", _uncompiled, undo)
-    wrap(torch.amp.GradScaler, "__init__", _without_scaling, undo)
-    wrap(torch.amp.GradScaler, "step", _step_if_finite, undo)
+    assign(torch, "compile", _compile, undo)
+    patch_scaler(undo)
     wrap(torch.utils.data.DataLoader, "__init__", overriding(pin_memory=False), undo)
 
 
-def _functions() -> dict[str, Callable[..., Any]]:
+def _functions(synchronize: Callable[[], None]) -> dict[str, Callable[..., Any]]:
     """Returns the replacements for the functions of torch.cuda and torch.accelerator."""
     major, minor = _CAPABILITY
     properties = SimpleNamespace(
@@ -183,8 +150,12 @@ def _functions() -> dict[str, Callable[..., Any]]:
         "get_memory_info": _returning((_MEMORY, _MEMORY)),
         "memory_stats": _creating(_memory_statistics),
         "memory_summary": _returning("The tensors are on the mesh."),
-        "current_stream": _creating(_Stream),
-        "default_stream": _creating(_Stream),
+        "set_device": _select,
+        "set_device_index": _select,
+        "synchronize": _creating(synchronize),
+        "current_stream": _returning(Stream(synchronize)),
+        "default_stream": _returning(Stream(synchronize)),
+        "make_graphed_callables": lambda callables, *_, **__: callables,
         "stream": _creating(nullcontext),
         "is_current_stream_capturing": _returning(False),
         "manual_seed": _seed_gpu,
@@ -251,20 +222,20 @@ def _set_default_type(set_type: Callable[[Any], None], t: Any) -> None:
     torch.set_default_device(GPU if ".cuda." in name else None)
 
 
-def _without_scaling(initialize: Callable[..., None], scaler: Any, /, *args: Any, **kwargs: Any) -> None:
-    scaler._skips_steps = inspect.signature(initialize).bind(scaler, *args, **kwargs).arguments.get("enabled", True)
-    overriding(enabled=False)(initialize, scaler, *args, **kwargs)
+def _select(device: Any = None, *_: Any) -> None:
+    """Refuses a GPU that the process lacks. A negative index selects nothing, as in PyTorch."""
+    if type(device) is not int or device >= 0:
+        named(device)
 
 
-def _step_if_finite(step: Callable[..., Any], scaler: Any, /, optimizer: Any, *args: Any, **kwargs: Any) -> Any:
-    """Skips a step with an infinite or NaN gradient, as an enabled GradScaler does. That waits for the device."""
-    gradients = [x.grad for group in optimizer.param_groups for x in group["params"] if x.grad is not None]
-    if gradients and getattr(scaler, "_skips_steps", False):
-        with torch.no_grad():
-            if not math.isfinite(torch.stack([gradient.sum() for gradient in gradients]).sum().item()):
-                return None
-    return step(scaler, optimizer, *args, **kwargs)
+def _compile(model: Any = None, **options: Any) -> Any:
+    """Compiles nothing, but gives a module PyTorch's wrapper, whose _orig_mod is in the keys of a GPU's checkpoints."""
+    if model is None:
+        return functools.partial(_compile, **options)
+    if isinstance(model, torch.nn.Module) and not options.get("disable"):
+        return torch.compiler.disable(model)  # type: ignore[no-untyped-call]
+    return model
 
 
-def _uncompiled(model: Any = None, **options: Any) -> Any:
-    return functools.partial(_uncompiled, **options) if model is None else model
+def _refuse_graph(*_: Any, **__: Any) -> NoReturn:
+    raise Unsupported("Idlemesh cannot capture a CUDA graph; run the step itself, which the mesh compiles once")

@@ -29,6 +29,7 @@ _LOCK_SECONDS = 60
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS command (total INTEGER, is_cancelled INTEGER);
 CREATE TABLE IF NOT EXISTS runs (id TEXT PRIMARY KEY, spent INTEGER, reserved INTEGER, process INTEGER, job TEXT);
+CREATE TABLE IF NOT EXISTS settings (process INTEGER PRIMARY KEY, text TEXT);
 """
 
 
@@ -72,6 +73,18 @@ class Budget:
         with self._locked() as db:
             db.execute("DELETE FROM command")
             db.execute("INSERT INTO command VALUES (?, 0)", [round(credits * MICROCREDITS)])
+
+    def save_settings(self, text: str) -> None:
+        """Stores what this process passes on to its children, in place of what it has stored before."""
+        with self._locked() as db:
+            db.execute("REPLACE INTO settings VALUES (?, ?)", [os.getpid(), text])
+
+    def settings(self, process: int) -> str:
+        with self._locked() as db:
+            row = db.execute("SELECT text FROM settings WHERE process = ?", [process]).fetchone()
+        if row is None:
+            raise Error(f"{self.path} was deleted while its command ran; start the command again")
+        return str(row[0])
 
     def settle(self, run: str, spent: int) -> None:
         """Notes what a run has spent on all its jobs, which have ended, and frees the rest of its share."""

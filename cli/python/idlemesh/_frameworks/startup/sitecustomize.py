@@ -10,6 +10,7 @@ import sys
 
 _FOLDER = os.path.dirname(os.path.abspath(__file__))
 _ROOT = os.path.dirname(os.path.dirname(os.path.dirname(_FOLDER)))
+_NEEDED = ("numpy", "torch", "tqdm")
 _OLDEST_PYTHON = (3, 14)
 # A module cannot be patched while it is importing PyTorch, so each library that has a patch counts too.
 _LIBRARIES = {
@@ -27,11 +28,18 @@ class _Adopter:
         if name not in _LIBRARIES:
             return None
         sys.meta_path.remove(self)
-        if _ROOT not in sys.path:
-            sys.path.append(_ROOT)
-        if importlib.util.find_spec("numpy") is not None:
+        if all(map(importlib.util.find_spec, _NEEDED)):
+            _import_package()
             importlib.import_module("idlemesh._frameworks.children").adopt()
         return importlib.util.find_spec(name)
+
+
+def _import_package() -> None:
+    """Imports the script's copy of the package alone, because those beside it may be built for another Python."""
+    spec = importlib.machinery.PathFinder.find_spec("idlemesh", [_ROOT])
+    if "idlemesh" not in sys.modules and spec is not None and spec.loader is not None:
+        sys.modules["idlemesh"] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules["idlemesh"])
 
 
 def _run_hidden() -> None:
