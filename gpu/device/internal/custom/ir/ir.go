@@ -83,9 +83,9 @@ const (
 	Add
 	Sub
 	Mul
-	Div  // Signed integers have a divisor other than 0 and -1.
+	Div  // Signed integers have a divisor other than 0 and -1. If Imm is not 0, A is natural and has at most Imm bits.
 	DivU // The divisor is not 0.
-	Rem  // The divisor is neither 0 nor -1.
+	Rem  // The divisor is neither 0 nor -1, and Imm is as for Div.
 	RemU // The divisor is not 0.
 	And
 	Or

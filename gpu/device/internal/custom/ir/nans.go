@@ -46,7 +46,47 @@ func (p *Program) DeferNaNs() {
 			in.Op = Move
 		}
 	}
-	p.canonicalizeNaNs(p.hasTransparentStack())
+	isStackTransparent := p.hasTransparentStack()
+	p.shortenExtremes(p.findKeptBits(isStackTransparent))
+	p.canonicalizeNaNs(isStackTransparent)
+}
+
+// shortenExtremes saves a selection in C's fmax and Rust's max, and in their minima, where any NaN will do if both
+// operands are one. Compilers replace each operand by the other if it is a NaN, and then compare the two:
+//
+//	x = a is NaN ? b : a         x = a
+//	y = b is NaN ? x : b    →    y = b < a ? a : b
+//	z = y < x ? x : y            z = b is NaN ? a : y
+func (p *Program) shortenExtremes(keepsBits []bool) {
+	reads, assignments := make([]int, len(p.Registers)), make([]int, len(p.Registers))
+	for i := range p.Code {
+		assignments[p.Code[i].Dst]++
+		for _, r := range p.Code[i].Sources() {
+			reads[*r]++
+		}
+	}
+	unlessNaN := func(dst, tested, ifNaN, otherwise Reg) Instr {
+		return Instr{Op: Select, Dst: dst, A: ifNaN, B: otherwise, Cond: Cond{Test: Equal, Negated: true, X: tested, Y: tested}}
+	}
+	for i := 0; i+2 < len(p.Code); i++ {
+		first, second, third := &p.Code[i], &p.Code[i+1], &p.Code[i+2]
+		a, b, x, y, z := first.B, first.A, first.Dst, second.Dst, third.Dst
+		if *first != unlessNaN(x, a, b, a) || *second != unlessNaN(y, b, x, b) || keepsBits[a] || keepsBits[b] {
+			continue
+		}
+		isMinimum, isMaximum := third.Cond == Cond{Test: Less, X: x, Y: y}, third.Cond == Cond{Test: Less, X: y, Y: x}
+		hasNoOtherUse := assignments[x] == 1 && assignments[y] == 1 && reads[x] == 3 && reads[y] == 2
+		if third.Op != Select || third.A != x || third.B != y || !isMinimum && !isMaximum || !hasNoOtherUse {
+			continue
+		}
+		order := Cond{Test: Less, X: a, Y: b}
+		if isMaximum {
+			order.X, order.Y = b, a
+		}
+		*first = Instr{Op: Move, Dst: x, A: a}
+		*second = Instr{Op: Select, Dst: y, A: a, B: b, Cond: order}
+		*third = unlessNaN(z, b, a, y)
+	}
 }
 
 func (in *Instr) usesStack() bool { return in.Size != 0 && in.Window == Stack }

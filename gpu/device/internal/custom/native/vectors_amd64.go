@@ -175,6 +175,10 @@ func (g *generator) computeVector(in *ir.Instr, dst register) {
 		mask := g.readVector(in.Cond.X, xmmB)
 		g.long(vexBlendSingle, dst, g.readVector(in.B, xmmA), g.locate(in.A))
 		g.bytes(byte(mask) << 4)
+	case spmd.Lesser:
+		g.long(packed(t)+vexMin, dst, g.readVector(in.A, xmmA), g.locate(in.B))
+	case spmd.Greater:
+		g.long(packed(t)+vexMax, dst, g.readVector(in.A, xmmA), g.locate(in.B))
 	case spmd.AndNot:
 		g.long(vexAndNotBits, dst, g.readVector(in.B, xmmA), g.locate(in.A))
 	case ir.Convert, ir.ExtendU:

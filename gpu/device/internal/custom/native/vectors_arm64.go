@@ -158,6 +158,8 @@ func (g *generator) computeVector(in *ir.Instr, dst register) register {
 		g.op(g.lanesOf(op, in.Dst), dst, g.readVector(in.Cond.Y, spareA), g.readVector(in.Cond.X, spareB))
 	case spmd.Blend:
 		g.blendLanes(in, dst)
+	case spmd.Lesser, spmd.Greater:
+		return g.pickLanes(in)
 	case spmd.MulLow:
 		g.op(neonNarrow, spareA, g.readVector(in.A, spareA), 0)
 		g.op(neonNarrow, spareB, g.readVector(in.B, spareB), 0)
@@ -231,6 +233,18 @@ func (g *generator) shuffleLanes(in *ir.Instr) register {
 		from := in.Imm >> (2 * lane) & 3
 		g.op(neonInsertLane|opcode(lane<<19|from<<13), spareA, sources[lane/2], 0)
 	}
+	return spareA
+}
+
+// pickLanes emits Lesser or Greater, for which NEON's own instructions would treat NaNs and zeros otherwise.
+func (g *generator) pickLanes(in *ir.Instr) register {
+	x, y := g.readVector(in.A, spareB), g.readVector(in.B, spareC)
+	larger, smaller := x, y
+	if in.Op == spmd.Lesser {
+		larger, smaller = y, x
+	}
+	g.op(g.lanesOf(neonFloatGreater, in.Dst), spareA, larger, smaller)
+	g.op(neonSelect, spareA, x, y)
 	return spareA
 }
 

@@ -213,6 +213,7 @@ func (s *pass) convert(t ir.Type, in ir.Instr) ir.Reg {
 
 // arithmetic emits an operation whose operands and result are integers of type t.
 func (s *pass) arithmetic(t ir.Type, in ir.Instr) ir.Reg {
+	in.Imm = 0
 	x, y := s.spanOf(in.A), anyValue(t)
 	if in.B != 0 {
 		y = s.spanOf(in.B)
@@ -238,6 +239,8 @@ func (s *pass) arithmetic(t ir.Type, in ir.Instr) ir.Reg {
 		return s.widen(s.arithmetic(ir.I32, in))
 	case isNatural && isPowerOfTwo && (in.Op == ir.Div || in.Op == ir.Rem): // The builder makes this one instruction.
 		in.Op++
+	case isNatural && (in.Op == ir.Div || in.Op == ir.Rem):
+		in.Imm = uint32(bits.Len64(uint64(x.high)))
 	}
 	if moved := s.moveConstantOut(t, in); moved != 0 {
 		s.learn(moved, result)

@@ -14,6 +14,8 @@ func Tentative(p *ir.Program, launch Launch) *ir.Program {
 	q = specialized(q, launch, findIndices)
 	if q != nil {
 		q.DeferNaNs()
+		mergeChecks(q)
+		q.RemoveDeadCode()
 	}
 	return q
 }

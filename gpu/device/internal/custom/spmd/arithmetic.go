@@ -120,27 +120,43 @@ func (e *emitter) divide(op ir.Op, x, y vector) vector {
 }
 
 // reciprocalOf returns 2^shift/divisor, rounded up. Its error is less than the divisor, so it cannot reach the quotient
-// of a number up to 2^31.
-func reciprocalOf(divisor uint64) (factor, shift uint64) {
-	shift = 31 + uint64(bits.Len64(divisor-1))
+// of a number up to 2^width.
+func reciprocalOf(divisor, width uint64) (factor, shift uint64) {
+	shift = width + uint64(bits.Len64(divisor-1))
 	return 1<<shift/divisor + 1, shift
 }
 
-// divideBy is like divide for signed numbers and a constant above 1, but multiplies.
-func (e *emitter) divideBy(op ir.Op, x vector, divisor uint64) vector {
-	factor, shift := reciprocalOf(divisor)
-	sign := e.shiftBy(ir.Shr, x, 31)
-	withSign := func(v vector) vector { return e.apply(ir.Sub, e.apply(ir.Xor, v, sign), sign) }
-	pairs := e.compute(ir.I64, true, ir.Instr{Op: ir.Move, A: withSign(x)[0]})
-	times := func(v vector) vector { return e.applyWith(MulLow, v, factor) }
-	even := e.shiftBy(ir.ShrU, times(vector{pairs, pairs}), 32)
-	odd := e.applyWith(AndNot, times(e.shiftBy(ir.ShrU, vector{pairs, pairs}, 32)), math.MaxUint32)
-	high := e.compute(ir.I32, true, ir.Instr{Op: ir.Move, A: e.apply(ir.Or, even, odd)[0]})
-	quotient := withSign(e.shiftBy(ir.ShrU, vector{high}, shift-32))
+// divideBy is like divide for signed numbers and a constant above 1, but multiplies. If width is not zero, the numbers
+// are natural and have at most so many bits.
+func (e *emitter) divideBy(op ir.Op, x vector, divisor, width uint64) vector {
+	const maxNarrow = 15 // The product of such a number with its reciprocal fits a lane.
+	var quotient vector
+	switch {
+	case width == 0:
+		sign := e.shiftBy(ir.Shr, x, 31)
+		withSign := func(v vector) vector { return e.apply(ir.Sub, e.apply(ir.Xor, v, sign), sign) }
+		quotient = withSign(e.divideMagnitudes(withSign(x), divisor))
+	case width <= maxNarrow && divisor <= 1<<maxNarrow:
+		factor, shift := reciprocalOf(divisor, width)
+		quotient = e.shiftBy(ir.ShrU, e.applyWith(ir.Mul, x, factor), shift)
+	default:
+		quotient = e.divideMagnitudes(x, divisor)
+	}
 	if op == ir.Rem {
 		return e.apply(ir.Sub, x, e.applyWith(ir.Mul, quotient, divisor))
 	}
 	return quotient
+}
+
+// divideMagnitudes divides unsigned numbers of up to 2^31. It multiplies the even and the odd lanes in 64 bits.
+func (e *emitter) divideMagnitudes(x vector, divisor uint64) vector {
+	factor, shift := reciprocalOf(divisor, 31)
+	pairs := e.compute(ir.I64, true, ir.Instr{Op: ir.Move, A: x[0]})
+	times := func(v vector) vector { return e.applyWith(MulLow, v, factor) }
+	even := e.shiftBy(ir.ShrU, times(vector{pairs, pairs}), 32)
+	odd := e.applyWith(AndNot, times(e.shiftBy(ir.ShrU, vector{pairs, pairs}, 32)), math.MaxUint32)
+	high := e.compute(ir.I32, true, ir.Instr{Op: ir.Move, A: e.apply(ir.Or, even, odd)[0]})
+	return e.shiftBy(ir.ShrU, vector{high}, shift-32)
 }
 
 // A predicate says for each lane whether something holds.

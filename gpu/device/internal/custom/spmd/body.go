@@ -159,7 +159,7 @@ func (b *body) evaluateVarying(i int, in *ir.Instr) vector {
 	case op >= ir.Clz && op <= ir.Popcnt, t == ir.I64 && isDivision(op):
 		return b.laneByLane(op, x, y)
 	case t == ir.I32 && (op == ir.Div || op == ir.Rem) && hasConstantB && count >= 2 && count <= math.MaxInt32:
-		return b.divideBy(op, x, count)
+		return b.divideBy(op, x, count, uint64(in.Imm))
 	case in.B == 0:
 		return b.unary(op, x)
 	case op >= ir.Shl && op <= ir.Rotr && hasConstantB:

@@ -235,7 +235,7 @@ func (b *body) scalarOf(op ir.Op, x, y ir.Reg) ir.Reg {
 	if !isDivision(op) || !isConst || b.typeOf(x) != ir.I32 || divisor < 2 || divisor > math.MaxInt32 {
 		return b.scalar(op, x, y)
 	}
-	factor, shift := reciprocalOf(divisor)
+	factor, shift := reciprocalOf(divisor, 31)
 	wide := func(op ir.Op) ir.Reg { return b.compute(ir.I64, false, ir.Instr{Op: op, A: x}) }
 	var quotient ir.Reg
 	if op == ir.Div || op == ir.Rem {

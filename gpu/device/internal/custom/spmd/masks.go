@@ -176,15 +176,25 @@ func (b *body) test(c ir.Cond, t ir.Type) predicate {
 	return predicate{mask: b.convert(t, p.mask), isInverted: p.isInverted != c.Negated}
 }
 
-// selection emits a Select whose result is varying.
+// selection emits a Select whose result is varying. One that picks an operand of its comparison needs no mask.
 func (b *body) selection(in *ir.Instr) vector {
-	t, c, x, y := b.source.TypeOf(in.Dst), in.Cond, b.values[in.A].vector, b.values[in.B].vector
-	isDirect, isSwapped := in.A == c.X && in.B == c.Y, in.A == c.Y && in.B == c.X
-	switch {
-	case t != ir.I32 || c.Test != ir.Less && c.Test != ir.AtMost || !isDirect && !isSwapped:
-		return b.blend(b.test(c, t), x, y)
-	case isDirect != c.Negated:
-		return b.apply(ir.Min, x, y)
+	t, c, chosen, other := b.source.TypeOf(in.Dst), in.Cond, in.A, in.B
+	if c.Negated {
+		chosen, other = other, chosen
 	}
-	return b.apply(ir.Max, x, y)
+	x, y := b.values[chosen].vector, b.values[other].vector
+	picksLesser, picksGreater := chosen == c.X && other == c.Y, chosen == c.Y && other == c.X
+	ordersIntegers := t == ir.I32 && (c.Test == ir.Less || c.Test == ir.AtMost)
+	ordersFloats := t.IsFloat() && c.Test == ir.Less
+	switch {
+	case ordersIntegers && picksLesser:
+		return b.apply(ir.Min, x, y)
+	case ordersIntegers && picksGreater:
+		return b.apply(ir.Max, x, y)
+	case ordersFloats && picksLesser:
+		return b.apply(Lesser, x, y)
+	case ordersFloats && picksGreater:
+		return b.apply(Greater, x, y)
+	}
+	return b.blend(b.test(c, t), b.values[in.A].vector, b.values[in.B].vector)
 }

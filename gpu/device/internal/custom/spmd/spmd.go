@@ -53,6 +53,10 @@ const (
 	Compare
 	// Blend takes A in the lanes of the mask Cond.X, and B in the others.
 	Blend
+	// Lesser takes the floats of A that are less than those of B, and otherwise those of B, even if they are NaN.
+	Lesser
+	// Greater is like Lesser.
+	Greater
 	// MaskBits is the scalar I32 that has a bit for each 32-bit lane of the mask A.
 	MaskBits
 	// LeastLane is the scalar I32 that is the least value in the vector A.

@@ -15,6 +15,8 @@ const (
 	structPointer = 7
 	structFloat   = 8
 	structFloats  = 4
+	// structOperands is the first of two floats that no statement keeps.
+	structOperands = structFloat + structFloats
 	// structStack is the number of floats in its local array.
 	structStack = 8
 )
@@ -33,7 +35,7 @@ type structWriter struct {
 func Structs(seed uint64) Case {
 	const i32, f32 = ir.I32, ir.F32
 	g := &structWriter{Rand: rand.New(rand.NewPCG(seed, 3)), Function: &Function{
-		Params: []ir.Type{i32, i32, i32, i32, i32, i32}, Locals: []ir.Type{i32, i32, f32, f32, f32, f32},
+		Params: []ir.Type{i32, i32, i32, i32, i32, i32}, Locals: []ir.Type{i32, i32, f32, f32, f32, f32, f32, f32},
 	}}
 	g.stride, g.rowSize = []uint32{4, 6, 8, 12, 12, 16, 20, 36}[g.IntN(8)], 4*(1+g.Uint32N(6))
 	g.length, g.movesBits = 48+g.Uint32N(60), g.IntN(3) == 0
@@ -66,7 +68,10 @@ func (g *structWriter) variable() uint32 { return structFloat + g.Uint32N(struct
 func (g *structWriter) float(mayCopy bool) {
 	const f32Add, f32Div, f32Neg = 0x92, 0x95, 0x8c
 	g.Op(LocalGet, g.variable())
-	switch choice := g.IntN(6); {
+	switch choice := g.IntN(7); {
+	case choice == 6:
+		g.Op(LocalGet, g.variable()).Op(f32Div)
+		g.extreme()
 	case choice == 0 && mayCopy:
 	case choice == 1 && mayCopy:
 		g.Op(f32Neg)
@@ -76,6 +81,19 @@ func (g *structWriter) float(mayCopy bool) {
 	default:
 		g.Op(LocalGet, g.variable()).Op(f32Add + byte(g.IntN(6)))
 	}
+}
+
+// extreme replaces a float by the larger or smaller of that and a difference, as C's fmax and fmin do.
+func (g *structWriter) extreme() {
+	const f32Ne, f32Lt, f32Sub = 0x5c, 0x5d, 0x93
+	a, b := uint32(structOperands), uint32(structOperands+1)
+	g.Op(LocalSet, a).Op(LocalGet, g.variable()).Op(LocalGet, g.variable()).Op(f32Sub).Op(LocalSet, b)
+	if g.IntN(4) != 0 {
+		g.Op(LocalGet, b).Op(LocalGet, a).Op(LocalGet, a).Op(LocalGet, a).Op(f32Ne).Op(Select).Op(LocalSet, a)
+		g.Op(LocalGet, a).Op(LocalGet, b).Op(LocalGet, b).Op(LocalGet, b).Op(f32Ne).Op(Select).Op(LocalSet, b)
+	}
+	first := g.Uint32N(2)
+	g.Op(LocalGet, a).Op(LocalGet, b).Op(LocalGet, a+first).Op(LocalGet, b-first).Op(f32Lt).Op(Select)
 }
 
 // fields loads some fields of one struct, which is near the item's or gathered.
@@ -113,7 +131,12 @@ func (g *structWriter) walk() {
 	} else {
 		g.Load(ir.F32, 0)
 	}
-	g.Op(LocalSet, g.variable()).Op(LocalGet, structPointer)
+	g.Op(LocalSet, g.variable())
+	if neighbour := g.Uint32N(3); neighbour != 0 { // It lies beyond the array in some of the walks.
+		g.Op(LocalGet, structPointer).Load(ir.F32, 4*neighbour).Op(LocalSet, g.variable())
+		words -= min(neighbour-g.Uint32N(8)/7, words-1)
+	}
+	g.Op(LocalGet, structPointer)
 	g.float(g.movesBits)
 	g.Store(ir.F32, 0)
 	g.Op(LocalGet, structIndex).I32(1).Op(I32Add).Op(LocalTee, structIndex).I32(words).Op(i32RemU).I32(4).Op(i32Mul)
@@ -139,6 +162,10 @@ func (g *structWriter) statement(depth int) {
 	case 6:
 		divisor := []uint32{3, 7, 24, 1000, math.MaxInt32}[g.IntN(5)]
 		g.I32(0).I32(0).Load(ir.I32, field).I32(divisor).Op(i32DivS+2*byte(g.IntN(2))).Store(ir.I32, field)
+		if g.IntN(2) == 0 { // The dividend is now known to be natural, and perhaps small.
+			g.I32(0).I32(0).Load(ir.I32, field).I32(1<<(1+g.Uint32N(31)) - 1).Op(I32And)
+			g.I32(divisor).Op(i32DivS+2*byte(g.IntN(2))).Store(ir.I32, field)
+		}
 	case 7:
 		g.walk()
 	default:
