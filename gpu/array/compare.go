@@ -24,7 +24,7 @@ func compare(f kernel.Function, x, y Operand) *Array {
 }
 
 func compareArrays(f kernel.Function, a, b *Array) *Array {
-	t := resultType(a, b)
+	t := comparisonType(a, b)
 	switch {
 	case t.kind() == complexKind && f == kernel.Equal:
 		return a.as(t).Real().Equal(b.as(t).Real()).And(a.as(t).Imag().Equal(b.as(t).Imag()))
@@ -32,8 +32,6 @@ func compareArrays(f kernel.Function, a, b *Array) *Array {
 		return a.Equal(b).Not()
 	case t == Float64 && a.dtype.isWhole() && b.dtype.isWhole():
 		return compareSigns(f, a, b)
-	case t == Float32 && (a.isRoundedByFloat32() || b.isRoundedByFloat32()):
-		t = Float64
 	}
 	a.requireReal()
 	b.requireReal()
@@ -42,6 +40,18 @@ func compareArrays(f kernel.Function, a, b *Array) *Array {
 		storage = kernel.I32
 	}
 	return newArray(Bool, a.re.Cast(storage).Combine(f, b.re.Cast(storage)))
+}
+
+// comparisonType returns the common type of two arrays, or Float64 if Float32 might round their integers.
+func comparisonType(a, b *Array) DType {
+	t := resultType(a, b)
+	if t != Float32 || !a.isRoundedByFloat32() && !b.isRoundedByFloat32() {
+		return t
+	}
+	if (a.hasLooseBounds() || b.hasLooseBounds()) && a.hasMoreDigitsThanFloat32() && b.hasMoreDigitsThanFloat32() {
+		noteEffect(always) // The bounds decide whether untyped floats are rounded.
+	}
+	return Float64
 }
 
 func (a *Array) isRoundedByFloat32() bool {

@@ -52,8 +52,12 @@ func (a *Array) failure() error {
 	return a.err
 }
 
-// failed returns a failed array.
-func failed(err error) *Array { return &Array{err: located(err).(*Error)} }
+// failed returns a failed array. A step that makes one is not recorded, because it may go on with the array's Size of
+// zero, and the failure may be only that of the recording.
+func failed(err error) *Array {
+	tell(func(w *watch) { w.hasFailure = true })
+	return &Array{err: located(err).(*Error)}
+}
 
 // try returns the result of an operation, or a failed array if it aborts.
 func try(operation func() *Array) (result *Array) {

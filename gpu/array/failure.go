@@ -32,7 +32,6 @@ func (m *mutable) beforeChange() {
 
 // failedForGood returns a failed array, whose error fails the job unless a call returns it to the program.
 func failedForGood(err error) *Array {
-	tell(func(w *watch) { w.hasFailure = true })
 	a := failed(err)
 	if !isRecording() {
 		unreturned.Add(a.err, &a.err.mark)

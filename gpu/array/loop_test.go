@@ -65,6 +65,25 @@ func TestScanRecordsWhatItCan(t *testing.T) {
 	}
 }
 
+func TestScanRecordsNothingThatOnlyARecordingDoes(t *testing.T) {
+	edge := array.Full(20.0000001, 1)
+	for name, step := range map[string]func(t, x *array.Array) *array.Array{
+		"a selection's size": func(_, x *array.Array) *array.Array { return x.Add(x.At(x.Greater(5)).Size()) },
+		"a number of bins":   func(_, x *array.Array) *array.Array { return x.Add(x.Bincount(0).Dim(0) % 3) },
+		"a comparison":       func(_, x *array.Array) *array.Array { return x.Add(x.Less(edge)) },
+		"a search":           func(_, x *array.Array) *array.Array { return x.Add(edge.SearchSorted(x, "right").Not()) },
+	} {
+		want := vector[int32](0, 6)
+		have, _, _ := scanOne(30, want, step)
+		for range 30 {
+			want = step(nil, want)
+		}
+		if have.String() != want.String() {
+			t.Errorf("%s: Scan gives %v, and the loop %v", name, have, want)
+		}
+	}
+}
+
 func TestStepNumberComputesLikeAGoNumber(t *testing.T) {
 	last := func(start *array.Array, step func(t, x *array.Array) *array.Array) *array.Array {
 		final, _, _ := scanOne(3001, start, step)

@@ -66,11 +66,7 @@ func (a *Array) SearchSorted(values *Array, side Side) *Array {
 		if side == SideRight {
 			c.Flags = kernel.AfterEqual
 		}
-		t := resultType(a, values)
-		if t == Float32 && (a.isRoundedByFloat32() || values.isRoundedByFloat32()) {
-			t = Float64
-		}
-		register := t.storageFor(a.bounds.union(values.bounds)).Register()
+		register := comparisonType(a, values).storageFor(a.bounds.union(values.bounds)).Register()
 		search := lazy.Call{Command: c, Shape: values.shape()}
 		positions := search.On(kernel.I32, a.re.Cast(register), values.re.Cast(register))
 		return integers(Int64, positions, between(0, a.Size()))
