@@ -91,7 +91,11 @@ func derive(describe description, values ...*Array) *Array {
 	for _, a := range operands {
 		abort.On(a.failure())
 	}
-	result := compute(prepared(len(values), operands))
+	given := prepared(len(values), operands)
+	if areStepNumbers(operands) && slices.ContainsFunc(operands, isLongGoInteger) {
+		given = in64Bits(given)
+	}
+	result := compute(given)
 	abort.On(result.failure())
 	if areStepNumbers(operands) && !result.dtype.isNarrow() {
 		return stepNumberOf(result, compute, operands)

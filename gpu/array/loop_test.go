@@ -92,6 +92,7 @@ func TestStepNumberComputesLikeAGoNumber(t *testing.T) {
 	timed := func(t, x *array.Array) *array.Array { return x.Mul(0).Add(t.Mul(0.0001)) }
 	checkExamples(t, []example{
 		{last(vector(0), func(t, _ *array.Array) *array.Array { return t.Mul(1_000_000) }), "int64 3000000000"},
+		{last(vector(0), func(t, _ *array.Array) *array.Array { return t.Mul(0x9e3779b9) }), "int64 7963307307000"},
 		{last(vector[int32](0), func(t, x *array.Array) *array.Array { return x.Add(t.Mod(2)) }), "int32 [1500]"},
 		{last(vector[float32](0), timed), "float32 [0.3]"},
 		{last(vector(0.0), timed), "float64 [0.3]"},

@@ -21,17 +21,23 @@ func isStepNumber(a *Array) bool { return a.isStepNumber }
 // wrapped.
 func stepNumberOf(result *Array, compute operation, operands []*Array) *Array {
 	if result.dtype == Int32 && result.bounds == Int32.limits() {
-		given := prepared(0, operands)
-		for i, a := range given {
-			if a.dtype == Int32 {
-				given[i] = a.as(Int64)
-			}
-		}
-		result = compute(given)
+		result = compute(in64Bits(prepared(0, operands)))
 		abort.On(result.failure())
 	}
 	return result.annotated(nil, true)
 }
+
+// in64Bits converts those of some operands that are Int32, in place.
+func in64Bits(operands []*Array) []*Array {
+	for i, a := range operands {
+		if a.dtype == Int32 {
+			operands[i] = a.as(Int64)
+		}
+	}
+	return operands
+}
+
+func isLongGoInteger(a *Array) bool { return a.isGoInteger() && !a.bounds.fitsInt32() }
 
 // typeBesideStepNumbers returns the common type of some values, in which step numbers have no say beside floats.
 func typeBesideStepNumbers(values []*Array) DType {
