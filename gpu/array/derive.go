@@ -162,7 +162,7 @@ func formulaOf(describe description, values []*Array, isRounded bool) *formula {
 	if isRounded {
 		return newFormula(inFloat64(compute, len(values)), operands)
 	}
-	if f := newFormula(compute, operands); f.held == 0 && !f.isLost() {
+	if f := newFormula(compute, operands); len(f.held) == 0 && !f.isLost() {
 		return f
 	}
 	return nil

@@ -5,8 +5,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"weak"
 
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/lazy"
 )
 
 // An operation on untyped floats computes in float32, although the program has not named that type. Such a result is
@@ -34,7 +36,8 @@ type operation func(operands []*Array) *Array
 // A formula computes an array again, and does so in float64 if that is rounded.
 type formula struct {
 	depth atomic.Int32 // is beyond maxDepth if the operation has been dropped
-	held  int
+	// held names each large array of the chain that has most. Formulas share the slice, so it never changes.
+	held []weak.Pointer[lazy.Tensor]
 
 	mu       sync.Mutex
 	compute  operation
@@ -54,20 +57,27 @@ func (f *formula) isLost() bool { return f.depth.Load() > maxDepth }
 // newFormula returns the formula of an operation, which is lost if it would exceed a limit.
 func newFormula(compute operation, operands []*Array) *formula {
 	f := &formula{compute: compute, operands: make([]*formula, len(operands))}
-	depth, held := int32(0), 0
+	var depth int32
 	for i, a := range operands {
 		if a.formula == nil {
 			f.operands[i] = &formula{value: a.bare()}
-			if a.isLarge() {
-				held++
-			}
 			continue
 		}
 		f.operands[i] = a.formula
-		depth, f.held = max(depth, a.formula.depth.Load()), max(f.held, a.formula.held)
+		depth = max(depth, a.formula.depth.Load())
+		if len(a.formula.held) > len(f.held) {
+			f.held = a.formula.held
+		}
 	}
-	f.held += held
-	if depth >= maxDepth || f.held > maxHeld {
+	for _, a := range operands {
+		if a.formula != nil || !a.isLarge() {
+			continue
+		}
+		if large := weak.Make(a.re); !slices.Contains(f.held, large) {
+			f.held = append(slices.Clip(f.held), large)
+		}
+	}
+	if depth >= maxDepth || len(f.held) > maxHeld {
 		return lostFormula()
 	}
 	f.depth.Store(depth + 1)

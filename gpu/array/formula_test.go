@@ -154,3 +154,16 @@ func TestRoundingIsNamedOrRefused(t *testing.T) {
 		{long.Add(vector(0.0)), "accept the rounding with AsType(array.Float32)"},
 	})
 }
+
+func TestOneMaskCountsOnce(t *testing.T) {
+	x := array.Linspace(0, 1, 5000).Sqrt()
+	mask, same, several := x.Less(0.9), x.Add(0.1), x
+	for range 10 {
+		same = array.Where(mask, same, 0)
+		several = array.Where(several.Less(0.9), several, 0)
+	}
+	checkExamples(t, []example{
+		{same.At(0).AsType(array.Float64), "float64 0.1"},
+		{several.AsType(array.Float64), "too many steps"},
+	})
+}
