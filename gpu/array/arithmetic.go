@@ -110,7 +110,7 @@ func (a *Array) FloorDiv(x Operand) *Array {
 		rest, ratio := combine(kernel.Modulo, a, b), a.Div(b)
 		quotient := Where(b.IsInf(), rest.IsInf().as(a.dtype).Neg().Add(a.Mul(0)), ratio.Sub(rest.Div(b)).Round())
 		return Where(b.Equal(0), ratio, quotient)
-	})
+	}).withJumps()
 }
 
 // Mod returns the remainder of FloorDiv, which has the sign of x.
@@ -119,7 +119,7 @@ func (a *Array) Mod(x Operand) *Array {
 		a, b = a.pair(b)
 		a, b = numeric(a, b)
 		return combine(kernel.Modulo, a, b)
-	})
+	}).withJumps()
 }
 
 // Neg returns -a.

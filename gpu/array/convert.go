@@ -22,6 +22,9 @@ func (a *Array) AsType(t DType) *Array {
 		if t.isNarrow() {
 			return a.bare().as(t)
 		}
+		if t.isInteger() && a.isRounded() {
+			a.formula.useAsIntegers()
+		}
 		return a.as(t).derived(func() (operation, []*Array) { return func(x []*Array) *Array { return x[0].as(t) }, nil }, a)
 	})
 }

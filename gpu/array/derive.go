@@ -126,6 +126,8 @@ func (a *Array) derived(describe description, values ...*Array) *Array {
 	var f *formula
 	if isRounded := a.typing == typed && a.dtype.isNarrow(); isRounded || !a.dtype.isWide() && a.isLarge() {
 		f = formulaOf(describe, values, isRounded)
+	} else if a.typing == untyped && a.dtype.isNarrow() && !a.re.IsConstant() && a.hasMoreDigitsThanFloat32() {
+		f = &formula{value: a.annotated(nil, false)} // All its uses then meet in one formula; see decisions.go.
 	}
 	switch {
 	case a.formula == f && !a.isStepNumber:

@@ -39,6 +39,9 @@ type formula struct {
 	// held names each large array of the chain that has most. Formulas share the slice, so it never changes.
 	held []weak.Pointer[lazy.Tensor]
 
+	usage    atomic.Uint32 // see decisions.go
+	hasJumps bool
+
 	mu       sync.Mutex
 	compute  operation
 	operands []*formula
@@ -92,6 +95,10 @@ func (f *formula) evaluate() *Array {
 		abort.On(errRounded)
 	}
 	if f.value == nil {
+		if f.hasJumps {
+			f.use(usedInFloat64)
+			f.operands[0].use(usedInFloat64)
+		}
 		operands := make([]*Array, len(f.operands))
 		for i, operand := range f.operands {
 			operands[i] = operand.evaluate()

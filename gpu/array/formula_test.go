@@ -167,3 +167,23 @@ func TestOneMaskCountsOnce(t *testing.T) {
 		{several.AsType(array.Float64), "too many steps"},
 	})
 }
+
+func TestPositionsAndWeightsComeFromOneType(t *testing.T) {
+	table, refusal := array.Arange(51).AsType(array.Float64), "could disagree"
+	grid := func() *array.Array { return array.Linspace(0, 1, 491).Mul(49) }
+	// In this table, an interpolation gives its argument.
+	errorOf := func(u, whole, weights *array.Array) *array.Array {
+		return table.At(whole.AsType(array.Int32)).Add(weights).Sub(u).Abs().Max()
+	}
+	u, v, w, x, y := grid(), grid(), grid(), grid(), array.Linspace(0, 49, 491)
+	whole := u.Floor()
+	weights := x.Mod(1).AsType(array.Float64)
+	checkExamples(t, []example{
+		{errorOf(u, whole.Clip(0, 49), u.Sub(whole)), refusal},
+		{errorOf(v, v, v.Sub(v.Trunc())), refusal},
+		{errorOf(x, x, weights), refusal},
+		{errorOf(y, y.Floor(), y.Mod(1)), refusal},
+		{errorOf(w, w.Floor(), w.Sub(w.Floor().AsType(array.Int32))), "float64 0"},
+		{grid().Mod(1).AsType(array.Float64).At(0), "float64 0"},
+	})
+}

@@ -97,12 +97,12 @@ func (a *Array) Trunc() *Array {
 			return a.settled()
 		}
 		return Where(a.Less(0), a.Ceil(), a.Floor())
-	})
+	}).withJumps()
 }
 
 func (a *Array) round(f kernel.Function) *Array {
 	if a.failure() == nil && a.dtype.isWhole() {
 		return a.unary((*Array).settled)
 	}
-	return a.apply(f)
+	return a.apply(f).withJumps()
 }
