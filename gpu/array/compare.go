@@ -19,7 +19,7 @@ func compare(f kernel.Function, x, y Operand) *Array {
 		if areStepNumbers([]*Array{a, b}) {
 			return derive(describe, a, b)
 		}
-		return compareArrays(f, a, b).derived(describe, a, b)
+		return compareArrays(f, a, b).derived(describe, a, b).withRecheck(describe, a, b)
 	})
 }
 
@@ -119,7 +119,13 @@ func (a *Array) Or(x Operand) *Array { return a.logical(kernel.BitOr, x) }
 func (a *Array) Not() *Array { return a.Equal(0) }
 
 func (a *Array) logical(f kernel.Function, x Operand) *Array {
-	return try(func() *Array { return combine(f, a.as(Bool), toArray(x).as(Bool)) })
+	compute := func(a, b *Array) *Array { return combine(f, a.as(Bool), b.as(Bool)) }
+	return try(func() *Array {
+		abort.On(a.failure())
+		b := toArray(x)
+		describe := func() (operation, []*Array) { return func(x []*Array) *Array { return compute(x[0], x[1]) }, nil }
+		return compute(a, b).withRecheck(describe, a, b)
+	})
 }
 
 // Where returns yes where the condition is nonzero, and no elsewhere.
@@ -128,6 +134,13 @@ func Where(condition *Array, yes, no Operand) *Array {
 		abort.On(condition.failure())
 		a, b := toArray(yes), toArray(no)
 		describe := func() (operation, []*Array) {
+			if condition.recheck != nil && (a.isRounded() || b.isRounded()) {
+				rechecked := condition.annotated(condition.recheck, false)
+				if typeBesideStepNumbers([]*Array{a, b}).isWide() {
+					rechecked = condition.recheck.evaluate()
+				}
+				return chooseFinite, []*Array{condition, rechecked}
+			}
 			return func(x []*Array) *Array { return choose(x[2], x[0], x[1]) }, []*Array{condition}
 		}
 		if condition.isStepNumber || needPreparing(a, b) {

@@ -127,9 +127,9 @@ func (a *Array) isNamed() bool {
 	return a.typing == typed && !a.dtype.isWhole() && a.formula == nil && !a.isStepNumber
 }
 
-func (a *Array) isAnnotated() bool { return a.formula != nil || a.isStepNumber }
+func (a *Array) isAnnotated() bool { return a.formula != nil || a.recheck != nil || a.isStepNumber }
 
-// bare returns a without its formula, and without the mark of a step's number.
+// bare returns a without its formulas, and without the mark of a step's number.
 func (a *Array) bare() *Array {
 	if !a.isAnnotated() {
 		return a
@@ -140,6 +140,7 @@ func (a *Array) bare() *Array {
 func (a *Array) annotated(f *formula, isStepNumber bool) *Array {
 	b := *a
 	b.formula, b.isStepNumber = f, isStepNumber
+	b.recheck = nil
 	return &b
 }
 

@@ -187,3 +187,16 @@ func TestPositionsAndWeightsComeFromOneType(t *testing.T) {
 		{grid().Mod(1).AsType(array.Float64).At(0), "float64 0"},
 	})
 }
+
+func TestMaskGuardsARootInFloat64(t *testing.T) {
+	for _, n := range []int{27, 53, 75} {
+		x := array.Linspace(-1, 1, n)
+		r := array.Full(1).Sub(x.Square()).Sub(x.Square().ExpandDims(1))
+		dome := array.Where(r.Greater(0), r.Sqrt(), 0)
+		rim := array.Where(r.LessEqual(0).Or(r.Greater(0.5)).Not(), r.Sqrt(), vector(0.0))
+		checkExamples(t, []example{
+			{dome.Sum().AsType(array.Float64).IsFinite(), "bool true"},
+			{rim.Sum().IsFinite(), "bool true"},
+		})
+	}
+}
