@@ -26,9 +26,10 @@ func TestHookRunsOnlyBeforeASuccessfulEnd(t *testing.T) {
 		module []byte
 		want   uint32
 	}{
-		"success":       {withHook("_start", nil, do(i32(0), call(0))), 7},
-		"failure":       {withHook("_start", nil, do(i32(3), call(0))), 3},
-		"the last step": {withHook("step", []byte{vi32}, i32(0)), 7},
+		"success":           {withHook("_start", nil, do(i32(0), call(0))), 7},
+		"failure":           {withHook("_start", nil, do(i32(3), call(0))), 3},
+		"the last step":     {withHook("step", []byte{vi32}, i32(0)), 7},
+		"an exit in a step": {withHook("step", []byte{vi32}, do(i32(0), call(0), i32(1))), 7},
 	} {
 		wasm, err := sandbox.CallAtExit(test.module, "hook")
 		if err != nil {
