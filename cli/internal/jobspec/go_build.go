@@ -113,6 +113,8 @@ type goBuild struct {
 	scratch    string
 	sdk        map[string]string // the files of the SDK by the paths at which the build sees them, if it supplies one
 	flags, env []string
+	overlay    string // may be ""
+	hasStubs   bool
 	// reusesOutput lets the go command see its last output, which saves linking if the build ID in that is current.
 	reusesOutput bool
 }
@@ -127,7 +129,7 @@ func newGoBuild(ctx context.Context, t term.Terminal, dir string, env ...string)
 	b := &goBuild{terminal: t, dir: dir, scratch: scratch, flags: []string{"-trimpath", "-buildvcs=false"}, env: env}
 	err = b.supplySDK(ctx)
 	if err == nil {
-		err = b.writeOverlay()
+		err = b.writeOverlay(gokernel.Stubs(b.realDir))
 	}
 	if err != nil {
 		b.close()
@@ -162,19 +164,23 @@ func (b *goBuild) supplySDK(ctx context.Context) error {
 }
 
 // writeOverlay makes the build see the SDK, and stubs in the place of kernels.
-func (b *goBuild) writeOverlay() error {
+func (b *goBuild) writeOverlay(stubs map[string][]byte) error {
 	replace, files := map[string]string{}, sdk.Tree{}
 	maps.Copy(replace, b.sdk)
-	for path, text := range gokernel.Stubs(b.realDir) {
+	for path, text := range stubs {
 		name := "stubs/" + filepath.Base(path)
 		replace[path], files[name] = filepath.Join(b.scratch, name), text
 	}
-	if len(replace) == 0 {
+	b.hasStubs = len(stubs) > 0
+	if len(replace) == 0 && b.overlay == "" {
 		return nil
 	}
 	const overlay = "overlay.json"
 	files[overlay], _ = json.Marshal(map[string]any{"Replace": replace}) // Strings always have an encoding.
-	b.flags = append(b.flags, "-overlay", filepath.Join(b.scratch, overlay))
+	if b.overlay == "" {
+		b.overlay = filepath.Join(b.scratch, overlay)
+		b.flags = append(b.flags, "-overlay", b.overlay)
+	}
 	return files.Write(b.scratch)
 }
 
@@ -194,7 +200,22 @@ func (b *goBuild) compile(ctx context.Context, args ...string) ([]byte, error) {
 	}
 	cmd := b.command(ctx, []string{"build", "-o", out}, args...)
 	cmd.Stdout, cmd.Stderr = b.terminal.Err, b.terminal.Err
-	if err := cmd.Run(); err != nil {
+	var messages bytes.Buffer
+	if b.hasStubs {
+		cmd.Stdout, cmd.Stderr = &messages, &messages
+	}
+	err := cmd.Run()
+	if err != nil && b.hasStubs && cmd.ProcessState.ExitCode() > 0 {
+		// The messages name the stubs' temporary files and columns, so the program's own files must give them again.
+		if err := b.writeOverlay(nil); err != nil {
+			return nil, fmt.Errorf("submit: build: %w", err)
+		}
+		return b.compile(ctx, args...)
+	}
+	if b.terminal.Err != nil {
+		_, _ = messages.WriteTo(b.terminal.Err)
+	}
+	if err != nil {
 		// If the compiler was killed by a signal, the cause may be Ctrl-C, which can reach the compiler before it
 		// cancels ctx.
 		if s := cmd.ProcessState; s != nil && !s.Exited() {

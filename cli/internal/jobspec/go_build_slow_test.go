@@ -111,3 +111,20 @@ func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
 		})
 	}
 }
+
+// Slow: The test runs the Go compiler.
+func TestCompileErrorInAKernelNamesItsPlace(t *testing.T) {
+	const source = "package main\nimport \"idlemesh/gpu/array\"\n//idlemesh:kernel\n" +
+		"func double(x int) int { return two * x }\nfunc main() { array.Map(double, 1) }"
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var stderr strings.Builder
+	d := Options{Source: Setting{Text: dir}}
+	err := d.Load(t.Context(), term.Terminal{Err: &stderr}, new(modelfit.Fitter))
+	text := stderr.String()
+	if err == nil || !strings.Contains(text, "main.go:4:33: undefined: two") || strings.Contains(text, "stubs") {
+		t.Errorf("the error is %v, after %q", err, text)
+	}
+}
