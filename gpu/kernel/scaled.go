@@ -23,6 +23,17 @@ const FastRotatedDepth = 1 << 14
 // Cauchy-Schwarz inequality every partial sum of a block stays below 2^24.
 const HalfLength = 4080
 
+// These constants define the guard of the block-scaled matmuls; see the row of GemmRotated in Specs.
+const (
+	// BalanceColumns is the number of columns of B from which the size of each of its rows is estimated.
+	BalanceColumns = 64
+	// An element is resolved if its square exceeds the share ResolvedShare of its block's sum of squares.
+	ResolvedShare = 0x1p-11
+	// So many of 64 elements must be resolved in a block of A and of B. The sum exceeds 64, so any two such blocks share
+	// a term that both resolve. B has the stricter limit because weights are more even than activations.
+	ResolvedInA, ResolvedInB = 23, 42
+)
+
 // IsScaled reports whether op is a block-scaled matmul.
 func (op Op) IsScaled() bool { return op == GemmRotated || op == GemmHalf }
 

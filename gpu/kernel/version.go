@@ -13,9 +13,11 @@ const (
 	CustomVersion Version = 8
 	// ArrayVersion is version 7 with GemmHalf and the array kernels. It needs a device that has float64.
 	ArrayVersion Version = 9
+	// GuardedVersion is version 9 in which GemmRotated and GemmHalf compute in float32 what they cannot round well.
+	GuardedVersion Version = 10
 	// WithCustom is added to a later version than CustomVersion if the run has own kernels, which providers may decline.
 	WithCustom    Version = 1 << 7
-	LatestVersion         = ArrayVersion | WithCustom
+	LatestVersion         = GuardedVersion | WithCustom
 )
 
 // NeedsArrayKernels ends the error of a module that lacks ArrayVersion. A job gets that version only if its module
@@ -44,7 +46,8 @@ func RequireVersion6() {}
 // RequireVersion7 does nothing, because every new job has that version.
 func RequireVersion7() {}
 
-// RequireVersion9 makes the jobs of a module ask for ArrayVersion, which GemmHalf needs.
+// RequireVersion9 makes the jobs of a module ask for ArrayVersion, which GemmHalf needs. They get GuardedVersion if the
+// mesh has it.
 func RequireVersion9() { link(NeedsArrayKernels) }
 
 // link keeps its argument in the binary, because the compiler cannot see that it is unused.
@@ -52,16 +55,16 @@ func RequireVersion9() { link(NeedsArrayKernels) }
 //go:noinline
 func link(string) {}
 
-// RequestedVersion returns the version that a new job of a module gets. That is LatestVersion if the module imports map
-// or launch, and has the array kernels if the module contains NeedsArrayKernels.
+// RequestedVersion returns the least version that a new job of a module gets. It has own kernels if the module imports
+// map or launch, and the array kernels in that case or if the module contains NeedsArrayKernels.
 func RequestedVersion(module []byte) Version {
 	if bytes.Contains(module, []byte(mapImport)) || bytes.Contains(module, []byte(launchImport)) {
-		return LatestVersion
+		return VersionWith(true, true)
 	}
 	return VersionWith(false, bytes.Contains(module, []byte(NeedsArrayKernels)))
 }
 
-// VersionWith returns the version that has all kernels of Specs, and the given ones that a device may lack.
+// VersionWith returns the first version that has all kernels of Specs, and the given ones that a device may lack.
 func VersionWith(custom, arrays bool) Version {
 	switch {
 	case custom && arrays:
@@ -73,6 +76,9 @@ func VersionWith(custom, arrays bool) Version {
 	}
 	return CustomVersion - 1
 }
+
+// IsGuarded reports whether the block-scaled matmuls of version v are accurate on operands of any range.
+func (v Version) IsGuarded() bool { return v.Number() >= GuardedVersion }
 
 // HasLaunch reports whether the host runs own kernels through Launch, and not through Custom.
 func (v Version) HasLaunch() bool { return v&WithCustom != 0 }

@@ -27,7 +27,7 @@ func TestRequestedVersion(t *testing.T) {
 	for module, want := range map[string]kernel.Version{
 		"":                           7,
 		"MESH_KERNELS:needs=6":       7, // The SDKs of an earlier release link such markers.
-		"\x0bmesh_gpu_v1\x03map\x00": kernel.LatestVersion,
+		"\x0bmesh_gpu_v1\x03map\x00": kernel.ArrayVersion | kernel.WithCustom,
 	} {
 		if got := kernel.RequestedVersion([]byte(module)); got != want {
 			t.Errorf("%q asks for version %d, want %d", module, got, want)

@@ -22,6 +22,7 @@ const (
 	LevelDelivery                  // pay follows the delivery of evidence, and is then final
 	LevelTeam                      // a mesh can be a team, in which nothing costs anything
 	LevelArrays                    // gateways and keepers can recompute tasks that use version 9 of the kernel table
+	LevelGuard                     // gateways and keepers can recompute tasks that use version 10 of the kernel table
 )
 
 // LevelBilling is the level from which a settlement pays exactly the price of its receipt, rounded up, providers have a
@@ -50,7 +51,7 @@ func (l Level) IsRetired() bool { return l < OldestLevel }
 func (l Level) HoldsDrawnPay() bool { return l >= LevelDelivery }
 
 // LatestLevel is the highest feature level that this release supports.
-const LatestLevel = LevelArrays
+const LatestLevel = LevelGuard
 
 // FeatureLevel returns m's level, which is LevelBase if m names none.
 func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }
@@ -100,10 +101,11 @@ const (
 	FeatureLargeOutputs                        // keeps the files that exceed a worker's memory on its disk
 	FeatureWholeLogs                           // counts a module's log as output, and drops none of its lines or metrics
 	FeatureArrayKernels                        // has version 9 of the kernel table, and float64 on all its devices
+	FeatureKernels10                           // has version 10 of the kernel table; a job also needs FeatureArrayKernels
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
 	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts |
 	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence | FeatureDigests | FeatureDurable |
-	FeatureLargeOutputs | FeatureWholeLogs
+	FeatureLargeOutputs | FeatureWholeLogs | FeatureKernels10

@@ -3,15 +3,20 @@ package client
 import (
 	"bytes"
 	"context"
+	"fmt"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 )
 
-// KernelVersion returns the version of the kernel table that a job of the module would get.
-func (c *Client) KernelVersion(_ context.Context, module []byte) (kernel.Version, error) {
-	return kernel.RequestedVersion(module), nil
+// KernelVersion returns the version of the kernel table that a job of the module would get on up-to-date nodes.
+func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Version, error) {
+	version := kernel.RequestedVersion(module)
+	if version.Has(kernel.ArrayMap) && c.requireLevel(ctx, record.LevelGuard) == nil {
+		version = kernel.GuardedVersion | version&kernel.WithCustom
+	}
+	return version, nil
 }
 
 // HasDeviceRequests reports whether the tasks of a job could make device requests; see guest.HasDeviceRequests.
@@ -44,28 +49,38 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 		r.Needs.Features |= record.FeatureArrayKernels
 	}
 	if r.Needs.Features&record.FeatureArrayKernels != 0 {
-		if err := c.requireArrayKernels(ctx); err != nil {
+		if err := c.requireLevel(ctx, record.LevelArrays); err != nil {
 			return err
 		}
 	}
-	if r.AsksForHalf() {
+	// A module that asks for version 9 may do so for its matmuls.
+	if r.AsksForHalf() || r.AsksForInt8() || version.Has(kernel.ArrayMap) {
 		c.PreferHalf(ctx, r)
+	}
+	if r.Needs.Features&record.FeatureKernels10 != 0 {
+		if err := c.requireLevel(ctx, record.LevelGuard); err != nil {
+			return err
+		}
 	}
 	c.chooseExactness(ctx, r)
 	return nil
 }
 
-// requireArrayKernels returns an error if a gateway or a keeper may lack the array kernels, because its check would
-// refute a right result. A mesh need not raise its level if all of them have the kernels.
-func (c *Client) requireArrayKernels(ctx context.Context) error {
-	if level, err := c.Level(ctx); err != nil || level >= record.LevelArrays {
+// requireLevel returns an error if a gateway or a keeper may lack the kernels of LevelArrays or LevelGuard, because its
+// check would refute a right result. A mesh need not raise its level if all of them have the kernels.
+func (c *Client) requireLevel(ctx context.Context, needed record.Level) error {
+	if level, err := c.Level(ctx); err != nil || level >= needed {
 		return err
 	}
+	subject := "a module with arrays or own kernels"
+	if needed == record.LevelGuard {
+		subject = "a run that has begun in 16 bits or in int8"
+	}
 	for _, member := range c.greetKeepersAndGateways(ctx) {
-		if member.Supports < record.LevelArrays {
+		if member.Supports < needed {
 			return &wire.Error{
 				Code: wire.Invalid,
-				Text: "a module with arrays or own kernels needs feature level 10, or gateways and keepers that all have it",
+				Text: fmt.Sprintf("%s needs feature level %d, or gateways and keepers that all have it", subject, needed),
 				Next: "have the operator upgrade them and run meshctl mesh upgrade",
 			}
 		}

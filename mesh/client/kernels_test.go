@@ -8,6 +8,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
 	"idlemesh/sandbox/guest"
 )
 
@@ -35,6 +37,33 @@ func TestFeaturesFollowTheModule(t *testing.T) {
 			s, err := cl.Prepare(t.Context(), tc.request)
 			if got := s.Job.Value.Requires() & chosen; err != nil || got != tc.want {
 				t.Errorf("%s: the job requires %b, want %b: %v", name, got, tc.want, err)
+			}
+		}
+	})
+}
+
+func TestAJobGetsGuardedMatmulsUnlessItsRunHasBegunWithout(t *testing.T) {
+	const plain = "\x00asm\x01\x00\x00\x00"
+	synctest.Test(t, func(t *testing.T) {
+		cl := meshtest.New(t, &meshtest.Node{}).FundedClient()
+		for _, tc := range []struct {
+			argument, granted string
+			want              kernel.Version
+		}{
+			{"-math=exact", "", 7},
+			{"-math=f16", "", kernel.GuardedVersion},
+			{"-precision=int8", "", kernel.GuardedVersion},
+			{"-math=f16", wire.HalfFormat, kernel.GuardedVersion},
+			{"-math=f16", wire.Float32Format, kernel.ArrayVersion},
+		} {
+			r := client.Request{Module: []byte(plain), Args: []string{tc.argument}}
+			r.MaxPrice = meshtest.Price
+			if tc.granted != "" {
+				r.Labels = map[string]string{wire.FormatLabel: tc.granted}
+			}
+			s, err := cl.Prepare(t.Context(), r)
+			if got := sandbox.KernelsOf(s.Job.Value); err != nil || got != tc.want {
+				t.Errorf("%+v: the job has version %d: %v", tc, got, err)
 			}
 		}
 	})

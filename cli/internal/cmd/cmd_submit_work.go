@@ -41,7 +41,9 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 	if err != nil {
 		return nil, fmt.Errorf("submit: %w", err)
 	}
-	if o.Needs.Features&record.FeatureArrayKernels != 0 {
+	if o.Needs.Features&record.FeatureKernels10 != 0 {
+		kernels = kernel.GuardedVersion | kernels&kernel.WithCustom
+	} else if o.Needs.Features&record.FeatureArrayKernels != 0 {
 		kernels = kernel.VersionWith(kernels.Has(kernel.Custom), true)
 	}
 	host, p := &dryHost{module: o.Module, files: files}, cl.Mesh().Value.Params

@@ -39,7 +39,7 @@ func (t commands) dryRun(
 		s.Progress = t.ProgressRecords()
 	}
 	handover.Report(ctx, "quote", s.Request)
-	plan := marketcmd.Plan{Survey: survey, DeviceMemory: s.DeviceMemory}
+	plan := marketcmd.Plan{Survey: survey, DeviceMemory: s.DeviceMemory, Format: s.Format}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var metering errgroup.Group // It takes one core, while the forecast hashes the inputs and waits for the gateway.

@@ -51,6 +51,7 @@ type Estimate struct {
 	Fixed        bool
 	DeviceMemory uint64
 	Products     Products
+	Format       string
 	KeepAll      bool
 	Preview      *Preview
 	Exchange     *Exchange

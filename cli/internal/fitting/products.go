@@ -30,7 +30,7 @@ func (p Products) Work(gpu kernel.Reference, flop uint64) (inFloat32, inInt8 rec
 		return record.Work(float64(picoseconds) / 1e3 * float64(flop) / float64(p.flop))
 	}
 	plain := p.large.FLOP
-	if p.Precision == kernel.Int8Precision || gpu.Kernels.Has(kernel.GemmHalf) {
+	if p.Precision == kernel.Int8Precision || gpu.Kernels.IsGuarded() {
 		plain -= p.half - p.half/kernel.HalfSpeedup
 	}
 	tensorCores := gpu.For(&kernel.Command{Op: kernel.GemmRotated})

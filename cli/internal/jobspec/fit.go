@@ -53,7 +53,7 @@ func (d *Options) job() *fitting.Job {
 	j := &fitting.Job{Request: &d.Request, HasClass: d.hasClass, IsPublic: d.public, OutputPaths: d.outputPaths}
 	j.Estimate = fitting.Estimate{
 		Fixed: d.Fixed, DeviceMemory: d.DeviceMemory, Products: d.Products, KeepAll: d.KeepAll,
-		Preview: d.Preview, Exchange: d.Exchange, Warnings: d.Warnings,
+		Preview: d.Preview, Exchange: d.Exchange, Warnings: d.Warnings, Format: d.Format,
 	}
 	if d.Source.isBundled() {
 		j.Bundled = d.Source.Text
@@ -66,6 +66,7 @@ func (d *Options) update(j *fitting.Job) {
 	d.Fixed = j.Fixed
 	d.DeviceMemory = j.DeviceMemory
 	d.Products = j.Products
+	d.Format = j.Format
 	d.KeepAll = j.KeepAll
 	d.Preview = j.Preview
 	d.Exchange = j.Exchange

@@ -51,6 +51,7 @@ type Options struct {
 	Fixed            bool           // whether the job is an ONNX graph whose work is known before it runs
 	DeviceMemory     uint64         // the job's peak of device memory in bytes; zero if it is unknown
 	Products         Products       // of an ONNX graph
+	Format           string         // the value of wire.FormatLabel that the job gets; empty unless it asks for one
 	KeepAll          bool           // the dry run must take every checkpoint, because it cannot follow the plan
 	Preview          *Preview       // the samples from which the work is extrapolated; nil if all are metered
 	Exchange         *Exchange      // nil unless the job trains an ONNX model in a pool

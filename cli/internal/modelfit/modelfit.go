@@ -13,9 +13,9 @@ import (
 	"idlemesh/cli/internal/fitting"
 	"idlemesh/cli/internal/serving/preflight"
 	"idlemesh/cli/internal/term"
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/wire"
 )
 
 // A Fitter implements fitting.Fitter. The zero value is ready to use.
@@ -53,23 +53,41 @@ func (f *Fitter) Fit(ctx context.Context, cl *client.Client, j *fitting.Job) err
 	if err := f.fitLimits(ctx, cl, j); err != nil {
 		return err
 	}
-	f.chooseHalf(ctx, cl, j)
+	f.chooseFormat(ctx, cl, j)
 	return nil
 }
 
-// chooseHalf gives a job the kernels for 16 bits if it may need them. A script can ask for them in any later message,
-// and a job's version of the kernel table never changes.
-func (f *Fitter) chooseHalf(ctx context.Context, cl *client.Client, j *fitting.Job) {
+// chooseFormat gives a job the kernels for 16 bits and int8 if it may need them. A script can ask for them in any later
+// message, and a job's version of the kernel table never changes.
+func (f *Fitter) chooseFormat(ctx context.Context, cl *client.Client, j *fitting.Job) {
 	flags, _ := job.ParseFlags(j.Args) // The runner reports wrong arguments.
-	autocasts := f.onnx != nil && flags.Autocast
-	asks := j.AsksForHalf() || autocasts && f.onnx.asksForHalf
-	isScript := autocasts && f.onnx.tensorService != nil
-	if flags.Precision == kernel.Int8Precision || !asks && !isScript {
+	isFromPython := f.onnx != nil && flags.Autocast
+	format, asks := wire.HalfFormat, j.AsksForHalf() || isFromPython && f.onnx.asksForHalf
+	if j.AsksForInt8() {
+		format, asks = wire.Int8Format, true
+	}
+	isScript := isFromPython && f.onnx.tensorService != nil
+	if !asks && !isScript {
 		return
 	}
-	if !cl.PreferHalf(ctx, j.Request) && asks {
-		j.Warnings = append(j.Warnings, "16-bit matmuls compute in float32, because no matching node has version 9 of "+
-			"the kernel table; have the operator upgrade the nodes")
+	if !cl.PreferHalf(ctx, j.Request) {
+		reason := "no matching node has version 10 of the kernel table; have the operator upgrade the nodes"
+		if j.Labels[wire.FormatLabel] != "" {
+			reason = "the run has begun in it"
+		}
+		if asks {
+			j.Warnings = append(j.Warnings, format+" matmuls compute in float32, because "+reason)
+		}
+		format = wire.Float32Format
+	}
+	if asks {
+		j.Format = format
+	}
+	if isFromPython { // The package passes this on to the run's later jobs.
+		if j.Labels == nil {
+			j.Labels = map[string]string{}
+		}
+		j.Labels[wire.FormatLabel] = format
 	}
 }
 

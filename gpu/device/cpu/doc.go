@@ -39,6 +39,7 @@
 //
 //   - GemmGGUFBack dequantizes tiles of the weights and passes them to call.multiply: gemm_gguf_back.go.
 //   - GemmRotated and GemmHalf quantize both operands into panels, and multiply those in gemm_scaled.go.
+//     Their guard, in gemm_guard.go, leaves some rows and columns to gemm_coarse.go.
 //   - SDPA and SDPABack give each thread a tile, whose matmuls it passes to call.multiply: sdpa.go.
 //   - GemmGrouped and GemmExperts run one of the matmuls above for each run of rows with the same matrix: experts.go.
 //   - GemmQ8, GemmQ4 and GemmI8 are in gemm_int8.go, and GemmAffine is in gemm_affine.go. The SIMD code of all four is

@@ -200,6 +200,7 @@ type scratch struct {
 	image      []float32
 	results    []float32 // results of the chunks of attentionPacked
 	unfolder   unfolder
+	guard      guard
 	queue      stealingQueue
 	//lint:ignore U1000 Only amd64 uses it.
 	table *valueTable

@@ -25,9 +25,9 @@ func hardBlock(r *rand.Rand) (v [kernel.RotatedBlock]float32) {
 	return v
 }
 
-func timesTransposed(t *testing.T, a, b []float32, k int, set int) []float32 {
+func timesTransposed(t *testing.T, a, b []float32, k, set int, flags uint16) []float32 {
 	m, n := len(a)/k, len(b)/k
-	c := kernel.Command{Op: kernel.GemmHalf, Flags: kernel.TransB, M: uint32(m), N: uint32(n), K: uint32(k)}
+	c := kernel.Command{Op: kernel.GemmHalf, Flags: kernel.TransB | flags, M: uint32(m), N: uint32(n), K: uint32(k)}
 	return floats(compute(t, c, [4][]float32{make([]float32, m*n), a, b}, set))
 }
 
@@ -65,7 +65,7 @@ func TestHalfProductsOfHardBlocksAreCloseAndEqualOnEveryInstructionSet(t *testin
 		}
 		return sum
 	}
-	want := timesTransposed(t, a, a, k, plainGo)
+	want := timesTransposed(t, a, a, k, plainGo, kernel.Unguarded)
 	for i, got := range want {
 		row, column := i/lines, i%lines
 		lengths := math.Sqrt(dot(row, row) * dot(column, column))
@@ -74,7 +74,7 @@ func TestHalfProductsOfHardBlocksAreCloseAndEqualOnEveryInstructionSet(t *testin
 		}
 	}
 	for set := avx2; set <= vnni; set++ {
-		if !slices.Equal(bitsOf(timesTransposed(t, a, a, k, set)), bitsOf(want)) {
+		if !slices.Equal(bitsOf(timesTransposed(t, a, a, k, set, kernel.Unguarded)), bitsOf(want)) {
 			t.Errorf("instruction set %d differs from plain Go", set)
 		}
 	}
@@ -85,10 +85,10 @@ func TestHalfProductOfARowDependsOnNoOtherRow(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	a, b := numbers(r, m*k, false), numbers(r, n*k, false)
 	for set := plainGo; set <= vnni; set++ {
-		want := timesTransposed(t, a[:(m-1)*k], b, k, set)
+		want := timesTransposed(t, a[:(m-1)*k], b, k, set, 0)
 		for _, last := range []float64{1e30, math.Inf(1), math.Inf(-1), math.NaN()} {
 			a[len(a)-1] = float32(last)
-			got := timesTransposed(t, a, b, k, set)
+			got := timesTransposed(t, a, b, k, set, 0)
 			if !slices.Equal(got[:len(want)], want) {
 				t.Errorf("instruction set %d: %v has changed another row", set, last)
 			}

@@ -27,6 +27,8 @@ type scaledProduct struct {
 	bias  []float32
 	addTo bool // the sums start from Dst
 
+	guard *guard // nil if the product has none
+
 	quantizing    *scaledOperand
 	multiply      scaledKernel // nil for plain Go
 	height, width int          // of its tile
@@ -42,13 +44,23 @@ type stretch struct {
 func (o *call) gemmScaled() {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
-	o.multiplyScaled(c.Op, m, n, scaledProduct{
+	p := scaledProduct{
 		a:     newScaledOperand(o.a, kernel.F32, m, k, c.Params[kernel.GemmLeadA], c.Flags&kernel.TransA == 0),
 		b:     newScaledOperand(o.b, c.B.Type, n, k, c.Params[kernel.GemmLeadB], c.Flags&kernel.TransB != 0),
 		dst:   o.matrix(o.dst, kernel.F32, n, c.Params[kernel.GemmLeadDst], false),
 		bias:  floats(o.d),
 		addTo: c.Flags&kernel.AddTo != 0,
-	})
+	}
+	if c.Flags&kernel.Unguarded != 0 {
+		o.multiplyScaled(c.Op, m, n, p)
+		return
+	}
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	p.guard = &s.guard
+	o.balance(p, m, n)
+	o.multiplyScaled(c.Op, m, n, p)
+	o.multiplyCoarse(p, m, n)
 }
 
 // multiplyScaled computes a product with m rows and n columns, in as many passes as its panels need.
@@ -67,15 +79,24 @@ func (o *call) multiplyScaled(op kernel.Op, m, n int, whole scaledProduct) {
 	defer o.scratch.Put(s)
 	for column := 0; column < n; column += lines {
 		s.b = o.quantizeLines(&p.b, column, min(lines, n-column), s.b)
+		p.dropCoarseColumns(n)
+		if p.guard != nil && p.guard.skipsIntegers {
+			break
+		}
 		for row := 0; row < m && !stopped(o.stop); row += lines {
 			if column == 0 || m > lines {
 				s.a = o.quantizeLines(&p.a, row, min(lines, m-row), s.a)
+				p.dropCoarseRows()
 			}
 			p.dst = whole.dst.from(row*whole.dst.rowStride + column)
 			if len(whole.bias) > 0 {
 				p.bias = whole.bias[column:]
 			}
+			if p.addTo {
+				p.swapMovedRows()
+			}
 			o.multiplyScaledPanels()
+			p.swapMovedRows()
 		}
 	}
 	*p = scaledProduct{} // The call outlives the buffers.
@@ -83,6 +104,9 @@ func (o *call) multiplyScaled(op kernel.Op, m, n int, whole scaledProduct) {
 
 func (o *call) multiplyScaledPanels() {
 	p := &o.scaled
+	if p.a.count == 0 {
+		return
+	}
 	g := grid{height: scaledTaskRows, rowBlocks: ceilDiv(p.a.count, scaledTaskRows)}
 	across := max(ceilDiv(p.b.count, scaledTaskColumns), ceilDiv(4*o.threads, g.rowBlocks))
 	g.width = ceilDiv(ceilDiv(p.b.count, across), maxTileWidth) * maxTileWidth

@@ -48,6 +48,19 @@ func (o *call) packBlockSIMD(x *scaledOperand, dst panelBlock, from []float32, s
 	return true
 }
 
+func (o *call) balanceBlockSIMD(to, from []float32, stride int, factors []float32, resolved *[nr]int32) bool {
+	switch {
+	case !o.simd:
+		return false
+	case o.avx512:
+		balance16Lines(&to[0], &from[0], stride, &factors[0], &resolved[0])
+	default:
+		balance8Lines(&to[0], &from[0], stride, &factors[0], &resolved[0])
+		balance8Lines(&to[8], &from[8], stride, &factors[0], &resolved[8])
+	}
+	return true
+}
+
 // expandSIMD reports false unless it has converted weights to float32, in whole blocks.
 func (o *call) expandSIMD(t kernel.DType, dst []float32, b []byte) bool {
 	switch {

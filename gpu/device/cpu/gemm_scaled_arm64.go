@@ -17,6 +17,13 @@ func (o *call) transposeBlockSIMD(to, from []float32, stride int) bool {
 	return o.simd
 }
 
+func (o *call) balanceBlockSIMD(to, from []float32, stride int, factors []float32, resolved *[nr]int32) bool {
+	for line := 0; line < nr && o.simd; line += 4 {
+		balance4Lines(&to[line], &from[line], stride, &factors[0], &resolved[line])
+	}
+	return o.simd
+}
+
 // packBlockSIMD leaves the offsets of GemmRotated out, because the NEON microkernel does not read them.
 func (o *call) packBlockSIMD(x *scaledOperand, dst panelBlock, from []float32, stride int, work []float32) bool {
 	for line := 0; line < nr && o.simd; line += 4 {

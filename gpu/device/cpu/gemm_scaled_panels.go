@@ -17,9 +17,10 @@ const (
 	// block size.
 	stagedColumns = 256
 	stagedStride  = stagedColumns + nr // An odd number of cache lines spreads the rows over all cache sets.
-	// The staged rows are followed by a transposed block, and by the work area of the SIMD code.
+	// The staged rows are followed by a transposed block, by a balanced one, and by the work area of the SIMD code.
 	transposedAt = kernel.RotatedBlock * stagedStride
-	workAt       = transposedAt + kernel.RotatedBlock*nr
+	balancedAt   = transposedAt + kernel.RotatedBlock*nr
+	workAt       = balancedAt + kernel.RotatedBlock*nr
 	stagingLen   = workAt + kernel.RotatedBlock*nr
 )
 
@@ -48,6 +49,8 @@ func newScaledOperand(words []uint32, t kernel.DType, lines, depth int, lead uin
 }
 
 func (x *scaledOperand) blockWords() int { return pick(x.isHalf, halfBlockWords, rotatedBlockWords) }
+
+func (x *scaledOperand) scalesAt() int { return pick(x.isHalf, halfScales, rotatedScales) }
 
 func (x *scaledOperand) panelWords() int { return x.blocks * x.blockWords() }
 
@@ -95,8 +98,8 @@ func (o *call) quantizeRows(task int) {
 		o.stage(staging, x, start, rows, columns, nr)
 	}
 	for at := 0; at < columns; at += kernel.RotatedBlock {
-		o.transposeBlock(staging[transposedAt:workAt], source[at:], stride)
-		o.packBlock(x.block(line, (k+at)/kernel.RotatedBlock), staging[transposedAt:], nr, staging[workAt:])
+		o.transposeBlock(staging[transposedAt:balancedAt], source[at:], stride)
+		o.fillBlock(line, (k+at)/kernel.RotatedBlock, staging[transposedAt:], nr, staging)
 	}
 }
 
@@ -114,7 +117,7 @@ func (o *call) quantizeColumns(task int) {
 
 	o.stage(staging, x, k*x.lead+x.first+line, rows, columns, kernel.RotatedBlock)
 	for at := 0; at < columns; at += nr {
-		o.packBlock(x.block(line+at, block), staging[at:], stagedStride, staging[workAt:])
+		o.fillBlock(line+at, block, staging[at:], stagedStride, staging)
 	}
 }
 
@@ -152,6 +155,26 @@ func (o *call) transposeBlock(to, from []float32, stride int) {
 	for line := range nr {
 		for k, v := range from[line*stride:][:kernel.RotatedBlock] {
 			to[k*nr+line] = v
+		}
+	}
+}
+
+// fillBlock fills a block of the panel that starts at a line. It marks a coarse line with a scale of NaN.
+func (o *call) fillBlock(line, block int, from []float32, stride int, staging []float32) {
+	x, g := o.scaled.quantizing, o.scaled.guard
+	dst := x.block(line, block)
+	if g == nil {
+		o.packBlock(dst, from, stride, staging[workAt:])
+		return
+	}
+	var resolved [nr]int32
+	factors := pick(x.isB, g.ofB, g.ofA)[block*kernel.RotatedBlock:]
+	o.balanceBlock(staging[balancedAt:workAt], from, stride, factors, &resolved)
+	o.packBlock(dst, staging[balancedAt:], nr, staging[workAt:])
+	least := max(1, ceilDiv(g.live[block]*pick(x.isB, kernel.ResolvedInB, kernel.ResolvedInA), kernel.RotatedBlock))
+	for i, count := range resolved {
+		if int(count) < least {
+			dst[x.scalesAt()+i] = coarseScale
 		}
 	}
 }

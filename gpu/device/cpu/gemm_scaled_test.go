@@ -26,7 +26,7 @@ func scaledInputs(r *rand.Rand, c kernel.Command, special bool) (in [4][]float32
 func TestScaledProductsHaveTheSameBitsWithEveryInstructionSet(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for i := range 120 {
-		c := kernel.Command{Op: pick(i < 60, kernel.GemmRotated, kernel.GemmHalf), Flags: uint16(i % 8),
+		c := kernel.Command{Op: pick(i < 60, kernel.GemmRotated, kernel.GemmHalf), Flags: uint16(i % 16),
 			M: 1 + r.Uint32N(70), N: 1 + r.Uint32N(70), K: 1 + r.Uint32N(pick[uint32](i%7 == 0, 3000, 300)),
 			C: kernel.Operand{Buffer: kernel.Buffer(r.IntN(2))}}
 		if i%3 == 0 {
@@ -59,10 +59,10 @@ func TestRotatedProductsOfExtremeBlocksAreNearlyExact(t *testing.T) {
 			lines = append(lines, impulse[i]/8)
 		}
 	}
-	c := kernel.Command{Op: kernel.GemmRotated, Flags: kernel.TransB, M: 2 * size, N: 2 * size, K: size}
+	c := kernel.Command{Op: kernel.GemmRotated, Flags: kernel.TransB | kernel.Unguarded, M: 2 * size, N: 2 * size, K: size}
 	in := [4][]float32{make([]float32, 4*size*size), lines, lines}
 	got := floats(compute(t, c, in, vnni))
-	c.Op = kernel.Gemm
+	c.Op, c.Flags = kernel.Gemm, kernel.TransB
 	for i, want := range floats(compute(t, c, in, vnni)) {
 		if math.Abs(float64(got[i]-want)) > 0.01 {
 			t.Fatalf("element %d is %v, want %v", i, got[i], want)
@@ -104,7 +104,7 @@ func TestRotatedProductInPassesEqualsItsParts(t *testing.T) {
 	}
 	many, few := make([]float32, m*k), numbers(rand.New(rand.NewPCG(7, 8)), n*k, false)
 	copy(many[(m-1)*k:], few)
-	c := kernel.Command{Op: kernel.GemmRotated, Flags: kernel.TransB, M: 1, N: 1, K: k}
+	c := kernel.Command{Op: kernel.GemmRotated, Flags: kernel.TransB | kernel.Unguarded, M: 1, N: 1, K: k}
 	want := compute(t, c, [4][]float32{{0}, few, few}, vnni)[0]
 	c.M, c.N = m, n
 	ofRows := compute(t, c, [4][]float32{make([]float32, m*n), many, few}, vnni)[(m-1)*n]

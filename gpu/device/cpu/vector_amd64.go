@@ -707,6 +707,16 @@ func affineAVXVNNI4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
 //go:noescape
 func affineVNNI4x64(k int, a *byte, b *uint32, ahead int, dst *float32, table *uint32, stride int, scale float32, zero int32, totals *int32)
 
+// balance8Lines is balanceBlock for 8 adjacent lines.
+//
+//go:noescape
+func balance8Lines(to *float32, from *float32, stride int, factors *float32, resolved *int32)
+
+// balance16Lines is balanceBlock for 16 adjacent lines.
+//
+//go:noescape
+func balance16Lines(to *float32, from *float32, stride int, factors *float32, resolved *int32)
+
 // rotate8Lines quantizes one block of 8 adjacent lines, whose elements are stride apart.
 // It needs a vector of work for each of the block's elements.
 //

@@ -28194,6 +28194,1710 @@ loop:
 	VZEROUPPER
 	RET
 
+// func balance8Lines(to *float32, from *float32, stride int, factors *float32, resolved *int32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·balance8Lines(SB), NOSPLIT, $0-40
+	MOVQ         to+0(FP), AX
+	MOVQ         from+8(FP), CX
+	MOVQ         stride+16(FP), DX
+	SHLQ         $0x02, DX
+	MOVQ         factors+24(FP), BX
+	VXORPS       Y0, Y0, Y0
+	VXORPS       Y1, Y1, Y1
+	VXORPS       Y2, Y2, Y2
+	VXORPS       Y3, Y3, Y3
+	VXORPS       Y4, Y4, Y4
+	VXORPS       Y5, Y5, Y5
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS (BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, (AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 4(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 64(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 8(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 128(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 12(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 192(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 16(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 256(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 20(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 320(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 24(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 384(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 28(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 448(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 32(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 512(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 36(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 576(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 40(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 640(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 44(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 704(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 48(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 768(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 52(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 832(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 56(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 896(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 60(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 960(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 64(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1024(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 68(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1088(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 72(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1152(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 76(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1216(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 80(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1280(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 84(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1344(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 88(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1408(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 92(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1472(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 96(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1536(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 100(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1600(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 104(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1664(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 108(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1728(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 112(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1792(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 116(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1856(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 120(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1920(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 124(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 1984(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 128(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2048(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 132(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2112(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 136(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2176(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 140(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2240(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 144(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2304(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 148(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2368(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 152(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2432(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 156(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2496(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 160(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2560(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 164(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2624(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 168(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2688(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 172(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2752(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 176(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2816(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 180(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2880(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 184(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 2944(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 188(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3008(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 192(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3072(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 196(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3136(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 200(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3200(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 204(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3264(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 208(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3328(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 212(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3392(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 216(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3456(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 220(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3520(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 224(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3584(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 228(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3648(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 232(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3712(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 236(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3776(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 240(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3840(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y2
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 244(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3904(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y3
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 248(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 3968(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y4
+	ADDQ         DX, CX
+	VMOVUPS      (CX), Y6
+	VBROADCASTSS 252(BX), Y7
+	VMULPS       Y6, Y7, Y7
+	VCMPPS       $0x04, Y0, Y6, Y6
+	VANDPS       Y6, Y7, Y7
+	VMOVUPS      Y7, 4032(AX)
+	VORPS        Y7, Y1, Y1
+	VFMADD231PS  Y7, Y7, Y5
+	ADDQ         DX, CX
+	VMOVUPS      share_balance8Lines<>+0(SB), Y6
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y5, Y4, Y4
+	VADDPS       Y4, Y2, Y2
+	VFMADD213PS  floor_balance8Lines<>+0(SB), Y6, Y2
+	VXORPS       Y3, Y3, Y3
+	VMOVUPS      one_balance8Lines<>+0(SB), Y4
+	VMOVUPS      (AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      64(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      128(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      192(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      256(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      320(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      384(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      448(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      512(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      576(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      640(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      704(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      768(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      832(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      896(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      960(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1024(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1088(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1152(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1216(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1280(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1344(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1408(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1472(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1536(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1600(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1664(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1728(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1792(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1856(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1920(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      1984(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2048(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2112(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2176(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2240(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2304(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2368(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2432(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2496(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2560(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2624(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2688(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2752(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2816(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2880(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      2944(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3008(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3072(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3136(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3200(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3264(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3328(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3392(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3456(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3520(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3584(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3648(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3712(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3776(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3840(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3904(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      3968(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VMOVUPS      4032(AX), Y4
+	VMULPS       Y4, Y4, Y4
+	VCMPPS       $0x01, Y4, Y2, Y4
+	VPSUBD       Y4, Y3, Y3
+	VCMPPS       $0x00, Y0, Y1, Y0
+	VBLENDVPS    Y0, all_balance8Lines<>+0(SB), Y3, Y3
+	MOVQ         resolved+32(FP), AX
+	VMOVUPS      Y3, (AX)
+	VZEROUPPER
+	RET
+
+DATA share_balance8Lines<>+0(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+4(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+8(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+12(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+16(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+20(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+24(SB)/4, $0x3a000000
+DATA share_balance8Lines<>+28(SB)/4, $0x3a000000
+GLOBL share_balance8Lines<>(SB), RODATA|NOPTR, $32
+
+DATA floor_balance8Lines<>+0(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+4(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+8(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+12(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+16(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+20(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+24(SB)/4, $0x08800000
+DATA floor_balance8Lines<>+28(SB)/4, $0x08800000
+GLOBL floor_balance8Lines<>(SB), RODATA|NOPTR, $32
+
+DATA one_balance8Lines<>+0(SB)/4, $0x00000001
+DATA one_balance8Lines<>+4(SB)/4, $0x00000001
+DATA one_balance8Lines<>+8(SB)/4, $0x00000001
+DATA one_balance8Lines<>+12(SB)/4, $0x00000001
+DATA one_balance8Lines<>+16(SB)/4, $0x00000001
+DATA one_balance8Lines<>+20(SB)/4, $0x00000001
+DATA one_balance8Lines<>+24(SB)/4, $0x00000001
+DATA one_balance8Lines<>+28(SB)/4, $0x00000001
+GLOBL one_balance8Lines<>(SB), RODATA|NOPTR, $32
+
+DATA all_balance8Lines<>+0(SB)/4, $0x00000040
+DATA all_balance8Lines<>+4(SB)/4, $0x00000040
+DATA all_balance8Lines<>+8(SB)/4, $0x00000040
+DATA all_balance8Lines<>+12(SB)/4, $0x00000040
+DATA all_balance8Lines<>+16(SB)/4, $0x00000040
+DATA all_balance8Lines<>+20(SB)/4, $0x00000040
+DATA all_balance8Lines<>+24(SB)/4, $0x00000040
+DATA all_balance8Lines<>+28(SB)/4, $0x00000040
+GLOBL all_balance8Lines<>(SB), RODATA|NOPTR, $32
+
+// func balance16Lines(to *float32, from *float32, stride int, factors *float32, resolved *int32)
+// Requires: AVX, AVX512DQ, AVX512F
+TEXT ·balance16Lines(SB), NOSPLIT, $0-40
+	MOVQ          to+0(FP), AX
+	MOVQ          from+8(FP), CX
+	MOVQ          stride+16(FP), DX
+	SHLQ          $0x02, DX
+	MOVQ          factors+24(FP), BX
+	VXORPS        Z0, Z0, Z0
+	VXORPS        Z1, Z1, Z1
+	VXORPS        Z2, Z2, Z2
+	VXORPS        Z3, Z3, Z3
+	VXORPS        Z4, Z4, Z4
+	VXORPS        Z5, Z5, Z5
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z (BX), Z6, K1, Z6
+	VMOVUPS       Z6, (AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 4(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 64(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 8(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 128(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 12(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 192(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 16(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 256(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 20(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 320(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 24(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 384(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 28(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 448(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 32(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 512(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 36(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 576(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 40(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 640(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 44(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 704(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 48(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 768(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 52(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 832(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 56(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 896(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 60(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 960(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 64(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1024(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 68(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1088(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 72(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1152(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 76(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1216(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 80(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1280(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 84(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1344(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 88(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1408(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 92(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1472(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 96(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1536(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 100(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1600(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 104(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1664(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 108(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1728(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 112(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1792(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 116(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1856(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 120(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1920(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 124(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 1984(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 128(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2048(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 132(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2112(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 136(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2176(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 140(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2240(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 144(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2304(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 148(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2368(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 152(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2432(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 156(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2496(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 160(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2560(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 164(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2624(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 168(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2688(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 172(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2752(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 176(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2816(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 180(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2880(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 184(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 2944(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 188(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3008(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 192(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3072(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 196(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3136(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 200(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3200(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 204(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3264(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 208(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3328(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 212(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3392(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 216(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3456(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 220(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3520(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 224(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3584(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 228(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3648(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 232(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3712(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 236(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3776(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 240(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3840(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z2
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 244(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3904(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z3
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 248(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 3968(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z4
+	ADDQ          DX, CX
+	VMOVUPS       (CX), Z6
+	VCMPPS        $0x04, Z0, Z6, K1
+	VMULPS.BCST.Z 252(BX), Z6, K1, Z6
+	VMOVUPS       Z6, 4032(AX)
+	VORPS         Z6, Z1, Z1
+	VFMADD231PS   Z6, Z6, Z5
+	ADDQ          DX, CX
+	VMOVUPS       share_balance16Lines<>+0(SB), Z6
+	VADDPS        Z3, Z2, Z2
+	VADDPS        Z5, Z4, Z4
+	VADDPS        Z4, Z2, Z2
+	VFMADD213PS   floor_balance16Lines<>+0(SB), Z6, Z2
+	VXORPS        Z3, Z3, Z3
+	VMOVUPS       one_balance16Lines<>+0(SB), Z4
+	VMOVUPS       (AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       64(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       128(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       192(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       256(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       320(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       384(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       448(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       512(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       576(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       640(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       704(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       768(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       832(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       896(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       960(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1024(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1088(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1152(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1216(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1280(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1344(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1408(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1472(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1536(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1600(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1664(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1728(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1792(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1856(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1920(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       1984(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2048(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2112(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2176(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2240(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2304(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2368(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2432(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2496(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2560(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2624(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2688(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2752(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2816(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2880(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       2944(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3008(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3072(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3136(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3200(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3264(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3328(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3392(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3456(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3520(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3584(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3648(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3712(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3776(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3840(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3904(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       3968(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VMOVUPS       4032(AX), Z5
+	VMULPS        Z5, Z5, Z5
+	VCMPPS        $0x01, Z5, Z2, K1
+	VPADDD        Z4, Z3, K1, Z3
+	VCMPPS        $0x00, Z0, Z1, K1
+	VMOVUPS       all_balance16Lines<>+0(SB), K1, Z3
+	MOVQ          resolved+32(FP), AX
+	VMOVUPS       Z3, (AX)
+	VZEROUPPER
+	RET
+
+DATA share_balance16Lines<>+0(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+4(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+8(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+12(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+16(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+20(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+24(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+28(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+32(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+36(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+40(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+44(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+48(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+52(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+56(SB)/4, $0x3a000000
+DATA share_balance16Lines<>+60(SB)/4, $0x3a000000
+GLOBL share_balance16Lines<>(SB), RODATA|NOPTR, $64
+
+DATA floor_balance16Lines<>+0(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+4(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+8(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+12(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+16(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+20(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+24(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+28(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+32(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+36(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+40(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+44(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+48(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+52(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+56(SB)/4, $0x08800000
+DATA floor_balance16Lines<>+60(SB)/4, $0x08800000
+GLOBL floor_balance16Lines<>(SB), RODATA|NOPTR, $64
+
+DATA one_balance16Lines<>+0(SB)/4, $0x00000001
+DATA one_balance16Lines<>+4(SB)/4, $0x00000001
+DATA one_balance16Lines<>+8(SB)/4, $0x00000001
+DATA one_balance16Lines<>+12(SB)/4, $0x00000001
+DATA one_balance16Lines<>+16(SB)/4, $0x00000001
+DATA one_balance16Lines<>+20(SB)/4, $0x00000001
+DATA one_balance16Lines<>+24(SB)/4, $0x00000001
+DATA one_balance16Lines<>+28(SB)/4, $0x00000001
+DATA one_balance16Lines<>+32(SB)/4, $0x00000001
+DATA one_balance16Lines<>+36(SB)/4, $0x00000001
+DATA one_balance16Lines<>+40(SB)/4, $0x00000001
+DATA one_balance16Lines<>+44(SB)/4, $0x00000001
+DATA one_balance16Lines<>+48(SB)/4, $0x00000001
+DATA one_balance16Lines<>+52(SB)/4, $0x00000001
+DATA one_balance16Lines<>+56(SB)/4, $0x00000001
+DATA one_balance16Lines<>+60(SB)/4, $0x00000001
+GLOBL one_balance16Lines<>(SB), RODATA|NOPTR, $64
+
+DATA all_balance16Lines<>+0(SB)/4, $0x00000040
+DATA all_balance16Lines<>+4(SB)/4, $0x00000040
+DATA all_balance16Lines<>+8(SB)/4, $0x00000040
+DATA all_balance16Lines<>+12(SB)/4, $0x00000040
+DATA all_balance16Lines<>+16(SB)/4, $0x00000040
+DATA all_balance16Lines<>+20(SB)/4, $0x00000040
+DATA all_balance16Lines<>+24(SB)/4, $0x00000040
+DATA all_balance16Lines<>+28(SB)/4, $0x00000040
+DATA all_balance16Lines<>+32(SB)/4, $0x00000040
+DATA all_balance16Lines<>+36(SB)/4, $0x00000040
+DATA all_balance16Lines<>+40(SB)/4, $0x00000040
+DATA all_balance16Lines<>+44(SB)/4, $0x00000040
+DATA all_balance16Lines<>+48(SB)/4, $0x00000040
+DATA all_balance16Lines<>+52(SB)/4, $0x00000040
+DATA all_balance16Lines<>+56(SB)/4, $0x00000040
+DATA all_balance16Lines<>+60(SB)/4, $0x00000040
+GLOBL all_balance16Lines<>(SB), RODATA|NOPTR, $64
+
 // func rotate8Lines(from *float32, stride int, work *float32, block *uint32, isB int)
 // Requires: AVX, AVX2
 TEXT ·rotate8Lines(SB), NOSPLIT, $0-40

@@ -84,6 +84,11 @@ func rotate4Lines(from *float32, stride int, work *float32, block *uint32, isB i
 //go:noescape
 func quantize4HalfLines(from *float32, stride int, block *uint32)
 
+// balance4Lines is balanceBlock for 4 adjacent lines.
+//
+//go:noescape
+func balance4Lines(to *float32, from *float32, stride int, factors *float32, resolved *int32)
+
 // rotated4x16 is a scaledKernel.
 //
 //go:noescape

@@ -1381,6 +1381,90 @@ TEXT ·quantize4HalfLines(SB), NOSPLIT|NOFRAME, $0-24
 	WORD $0xd65f03c0 // ret
 	RET
 
+TEXT ·balance4Lines(SB), NOSPLIT|NOFRAME, $0-40
+	MOVD to+0(FP), R20
+	MOVD from+8(FP), R21
+	MOVD stride+16(FP), R22
+	MOVD factors+24(FP), R23
+	MOVD resolved+32(FP), R24
+	WORD $0x8b1606cc // add x12, x22, x22, lsl #1
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x6f00e401 // movi v1.2d, #0000000000000000
+	WORD $0x6f00e402 // movi v2.2d, #0000000000000000
+	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
+	WORD $0xd37ceec8 // lsl x8, x22, #4
+	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
+	WORD $0xd37ef6c9 // lsl x9, x22, #2
+	WORD $0xd37df2ca // lsl x10, x22, #3
+	WORD $0xd37ef58c // lsl x12, x12, #2
+	WORD $0x910022eb // add x11, x23, #8
+	WORD $0x9102028d // add x13, x20, #128
+	WORD $0x9280006e // mov x14, #-4
+	WORD $0x3dc002a5 // ldr q5, [x21]
+	WORD $0xbc5f8166 // ldur s6, [x11, #-8]
+	WORD $0x910011ce // add x14, x14, #4
+	WORD $0xf100f1df // cmp x14, #60
+	WORD $0x4f8690a6 // fmul v6.4s, v5.4s, v6.s[0]
+	WORD $0x4ea0d8a5 // fcmeq v5.4s, v5.4s, #0.0
+	WORD $0x4e651cc5 // bic v5.16b, v6.16b, v5.16b
+	WORD $0x3c9801a5 // stur q5, [x13, #-128]
+	WORD $0x4ea01ca0 // orr v0.16b, v5.16b, v0.16b
+	WORD $0x4e25cca4 // fmla v4.4s, v5.4s, v5.4s
+	WORD $0x3ce96aa5 // ldr q5, [x21, x9]
+	WORD $0xbc5fc166 // ldur s6, [x11, #-4]
+	WORD $0x4f8690a6 // fmul v6.4s, v5.4s, v6.s[0]
+	WORD $0x4ea0d8a5 // fcmeq v5.4s, v5.4s, #0.0
+	WORD $0x4e651cc5 // bic v5.16b, v6.16b, v5.16b
+	WORD $0x3c9c01a5 // stur q5, [x13, #-64]
+	WORD $0x4e25cca3 // fmla v3.4s, v5.4s, v5.4s
+	WORD $0x3cea6aa6 // ldr q6, [x21, x10]
+	WORD $0xbd400167 // ldr s7, [x11]
+	WORD $0x4f8790c7 // fmul v7.4s, v6.4s, v7.s[0]
+	WORD $0x4ea0d8c6 // fcmeq v6.4s, v6.4s, #0.0
+	WORD $0x4e661ce6 // bic v6.16b, v7.16b, v6.16b
+	WORD $0x4ea51cc5 // orr v5.16b, v6.16b, v5.16b
+	WORD $0x3d8001a6 // str q6, [x13]
+	WORD $0x4e26ccc2 // fmla v2.4s, v6.4s, v6.4s
+	WORD $0xbd400566 // ldr s6, [x11, #4]
+	WORD $0x9100416b // add x11, x11, #16
+	WORD $0x4ea01ca0 // orr v0.16b, v5.16b, v0.16b
+	WORD $0x3cec6aa5 // ldr q5, [x21, x12]
+	WORD $0x8b0802b5 // add x21, x21, x8
+	WORD $0x4f8690a6 // fmul v6.4s, v5.4s, v6.s[0]
+	WORD $0x4ea0d8a5 // fcmeq v5.4s, v5.4s, #0.0
+	WORD $0x4e651cc5 // bic v5.16b, v6.16b, v5.16b
+	WORD $0x4e25cca1 // fmla v1.4s, v5.4s, v5.4s
+	WORD $0x4ea01ca0 // orr v0.16b, v5.16b, v0.16b
+	WORD $0x3d8011a5 // str q5, [x13, #64]
+	WORD $0x910401ad // add x13, x13, #256
+	WORD $0x54fffb63 // b.lo 0x34
+	WORD $0x4e23d483 // fadd v3.4s, v4.4s, v3.4s
+	WORD $0x4e21d441 // fadd v1.4s, v2.4s, v1.4s
+	WORD $0x52a11008 // mov w8, #142606336
+	WORD $0x1e270105 // fmov s5, w8
+	WORD $0x52a74008 // mov w8, #973078528
+	WORD $0x1e270102 // fmov s2, w8
+	WORD $0x4e21d461 // fadd v1.4s, v3.4s, v1.4s
+	WORD $0x4e0404a5 // dup v5.4s, v5.s[0]
+	WORD $0xaa1f03e8 // mov x8, xzr
+	WORD $0x4f821025 // fmla v5.4s, v1.4s, v2.s[0]
+	WORD $0x6f00e401 // movi v1.2d, #0000000000000000
+	WORD $0x3ce86a82 // ldr q2, [x20, x8]
+	WORD $0x91010108 // add x8, x8, #64
+	WORD $0xf140051f // cmp x8, #1, lsl #12
+	WORD $0x6e22dc42 // fmul v2.4s, v2.4s, v2.4s
+	WORD $0x6ea5e442 // fcmgt v2.4s, v2.4s, v5.4s
+	WORD $0x6ea28421 // sub v1.4s, v1.4s, v2.4s
+	WORD $0x54ffff41 // b.ne 0xf8
+	WORD $0x6f047400 // bic v0.4s, #128, lsl #24
+	WORD $0x52800808 // mov w8, #64
+	WORD $0x4e040d02 // dup v2.4s, w8
+	WORD $0x4ea09800 // cmeq v0.4s, v0.4s, #0
+	WORD $0x6e611c40 // bsl v0.16b, v2.16b, v1.16b
+	WORD $0x3d800300 // str q0, [x24]
+	WORD $0xd65f03c0 // ret
+	RET
+
 TEXT ·rotated4x16(SB), NOSPLIT|NOFRAME, $0-64
 	MOVD blocks+0(FP), R20
 	MOVD a+8(FP), R21

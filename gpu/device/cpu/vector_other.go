@@ -53,6 +53,8 @@ func (o *call) scaledKernelSIMD(kernel.Op) (scaledKernel, int, int) { return nil
 
 func (o *call) transposeBlockSIMD(_, _ []float32, _ int) bool { return false }
 
+func (o *call) balanceBlockSIMD(_, _ []float32, _ int, _ []float32, _ *[nr]int32) bool { return false }
+
 func (o *call) packBlockSIMD(*scaledOperand, panelBlock, []float32, int, []float32) bool {
 	return false
 }

@@ -28,7 +28,7 @@ func casesFor(names ...string) []conformance.Case {
 func TestEachGenerationGivesThePortableBits(t *testing.T) {
 	reference := openGPU(t, healthyGPU)
 	reference.UseFastKernels(false)
-	integers := []string{"mma_rotated", "mma_half", "mma_sdpa", "mma_i8", "mma_affine"}
+	integers := []string{"mma_rotated", "mma_half", "mma_i8", "mma_affine"}
 	for _, format := range []string{"Q4_K", "Q6_K"} {
 		integers = append(integers, "mma_batch__"+format, "mma_prefill__"+format)
 	}

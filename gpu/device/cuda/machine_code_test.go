@@ -27,7 +27,7 @@ func TestMachineCode(t *testing.T) {
 			modules := modulesFor(t, capability)
 			for name, product := range map[string]string{
 				"mma_rotated": "IMMA", "mma_prefill__Q4_K": "IMMA", "mma_prefill__Q6_K": "IMMA", "mma_batch__Q4_K": "IMMA",
-				"mma_half": "HMMA", "mma_sdpa": "HMMA",
+				"mma_half":       "HMMA",
 				"gemm_pipelined": "FFMA", "sdpa_tiled": "FFMA", "sdpa_tiled_sums__64": "FFMA", "sdpa_tiled_sums__128": "FFMA",
 			} {
 				k, err := sass.Assemble(sass.NumberLines(modules[name]), capability)

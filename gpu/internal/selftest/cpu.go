@@ -112,12 +112,13 @@ func cpuWeightMatmuls() (all []kernel.Command) {
 		}
 	}
 	for _, t := range []kernel.DType{kernel.F16, kernel.BF16} {
-		all = append(all, Linear(t, kernel.Lanes, 11, 17, 64), Scaled(kernel.GemmRotated, t, kernel.TransB, 2, 3, 64))
+		all = append(all, Linear(t, kernel.Lanes, 11, 17, 64),
+			Scaled(kernel.GemmRotated, t, kernel.TransB|kernel.Unguarded, 2, 3, 64))
 	}
 	for _, op := range []kernel.Op{kernel.GemmRotated, kernel.GemmHalf} {
 		forward := Scaled(op, kernel.Q80, kernel.TransB, 17, 33, 128)
 		forward.C = Present
-		all = append(all, forward, Scaled(op, kernel.F32, kernel.TransA|kernel.AddTo, 8, 32, 64))
+		all = append(all, InBothVersions(forward, Scaled(op, kernel.F32, kernel.TransA|kernel.AddTo, 8, 32, 64))...)
 	}
 	return append(all, gramMatrix())
 }

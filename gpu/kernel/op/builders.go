@@ -1647,7 +1647,7 @@ func (k AttentionSinks) Command() kernel.Command {
 //
 // For a token and each of its tile's rows: z = scale·(the sum of query·key as in gemm), plus the mask, or -Inf if the token does not see the row. With m the largest z, p is 0 if m is -Inf, NaN if m is +Inf or a z is NaN, and otherwise as in softmax. For token i of tile t and row r, u is uniform element (128·t + i)·R' + r of random, where R' is R rounded up to a multiple of 4. f = 1/(1 - rate) if u < 1 - rate, else 0. Dst = the sum of (p·f)·value as in gemm.
 //
-// Since version 9, the flag HalfScores (0x20) computes the sum of query·key as in gemm_half.
+// In version 9, the flag HalfScores (0x20) computes the sum of query·key as in gemm_half. From version 10 on, it has no effect.
 //
 // Cost: 4·K + 24 FLOP for each token and row of the tiles, 40 more with dropout; the tiles' share of each operand once. For the FLOP, K counts as at least 16, and a tile's tokens as at least 32.
 type SDPA struct {
@@ -1707,7 +1707,7 @@ func (k SDPA) Command() kernel.Command {
 //
 //	Dst = the gradients of sdpa's queries, keys and values, concatenated; C[S,M,N,K] is the output gradient
 //
-// A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm. With HalfScores, the sum of C·value is as in gemm_half.
+// A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm. With HalfScores in version 9, the sum of C·value is as in gemm_half.
 //
 // Each tile in ascending order adds to the gradients of its rows, so zero those first. It adds the sum over its tokens, as in gemm, of s·query for a key and of (p·f)·C for a value. The bits do not depend on how the tiles are divided among commands.
 //
@@ -2422,7 +2422,13 @@ func (k DeltaRule) Command() kernel.Command {
 //
 // m is the largest |v[i]| of a block of A, and the largest |v[2i]| + |v[2i+1]| of a block of B. An integer is v[i]·(127/max(m, 2^-100)), rounded to binary32 and then to an integer, ties to even. The scale is m·0x1.020408p-10 with its last two bits cleared. It is NaN if some v[i] is, or if m is at least 2^100.
 //
-// The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d·scale of A, scale of B, sum). Then C is added. A product therefore keeps its bits if it is divided along M or N, or along K between blocks.
+// The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d·scale of A, scale of B, sum). Then C is added.
+//
+// From version 10 on, the operands are balanced first. For each k, take the nonzero ones of the first 64 elements in row k of op(B). If there are none, k is dead and f = g = 0. Otherwise e is the mean of their exponent fields, each limited to the range from 87 to 167; f has the bits floor(128·e)·2^16, and g = 1/f. Nonzero elements of column k of op(A) are multiplied by f, and those of row k of op(B) by g, or by +Inf if k is dead.
+//
+// A guard then tests each balanced block. For j < 4, s[j] is a chain from +0 of the fused squares of v[j], v[j+4] and so on. An element is resolved if v[i]·v[i] > fma((s[0] + s[1]) + (s[2] + s[3]), 2^-11, 2^-110). A block is coarse if it is not all zeros, and has no resolved element, or fewer than 23/64 (in A) or 42/64 (in B) times the number of its k below K that are not dead.
+//
+// If a row of op(A) or a column of op(B) has a coarse block, its results are ((+0 or Dst) + C) + the sum of the original operands as in gemm. A product keeps its bits if it is divided along M, and before version 10 also along N, or along K between blocks.
 //
 // Cost: 2·M·N·K FLOP; the elements of each operand once, Dst twice with AddTo, and 2·(M + N)·K bytes. A quarter of the FLOP count towards the limit of a list.
 type GemmRotated struct {
@@ -2464,13 +2470,13 @@ func (k GemmRotated) Command() kernel.Command {
 //
 //	Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands scaled and rounded to 16 bits in blocks of 64 along K
 //
-// Operands, flags and Params as in gemm_rotated. K is at most 2^16.
+// Operands, flags and Params as in gemm_rotated, and from version 10 on also the balancing and the guard. K is at most 2^16.
 //
 // Each row of op(A) and each column of op(B) is padded with zeros to whole blocks. In a block, r is the power of two for which r·max(2^-100, every |v[i]|) is at least 2 and below 4. For j < 4, s[j] is a chain from +0 of the fused squares of r·v[j], r·v[j+4] and so on. n = sqrt((s[0] + s[1]) + (s[2] + s[3])).
 //
 // An integer is v[i]·((4080/max(n, 2^-10))·r), rounded to binary32, then to an integer and then to binary16, each with ties to even. The scale is (n/4080)/r. It is NaN if some v[i] is not finite.
 //
-// The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d, scale of A·scale of B, sum). Then C is added. Every partial sum of d is below 2^24, so binary32 holds it exactly. A product keeps its bits if it is divided along M or N, or along K between blocks.
+// The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d, scale of A·scale of B, sum). Then C is added. Every partial sum of d is below 2^24, so binary32 holds it exactly.
 //
 // Cost: as in gemm_rotated, with 4·(M + N)·K bytes for the integers. Half of the FLOP count towards the limit of a list.
 type GemmHalf struct {

@@ -53,7 +53,8 @@ func TestEveryKernelHasAValidAndCompleteBuilder(t *testing.T) {
 		}
 		for bit := range 16 {
 			c.Flags = all[i].Flags | 1<<bit
-			if c != all[i] && check(c) == nil {
+			isOfHost := c.Op.IsScaled() && 1<<bit == kernel.Unguarded
+			if c != all[i] && !isOfHost && check(c) == nil {
 				t.Errorf("%s has no field for the flag %#x", spec.Name, 1<<bit)
 			}
 		}

@@ -16,7 +16,7 @@ type Target struct {
 	// Backend is "cuda" or "opencl" for a GPU, as guest.GPUBackend returns it. Any other name stands for a CPU.
 	Backend string
 	// Math, unless it is kernel.ExactMath, makes large linear layers and convolutions compute in 16 bits. Below version
-	// 9 of the kernel table they stay in float32.
+	// 10 of the kernel table they stay in float32.
 	Math kernel.Math
 	// Autocast is like Math for only those nodes of a graph from PyTorch that ask for 16 bits.
 	Autocast bool
@@ -25,7 +25,7 @@ type Target struct {
 	// From version 7 on, their attention is one kernel, which rounds differently and draws other dropout.
 	Kernels kernel.Version
 	// Precision selects the arithmetic of large linear layers. Int8Precision changes the results, alike on every
-	// device, and needs version 7 of the kernel table.
+	// device, and needs version 7 of the kernel table. Below version 10 they stay in float32.
 	Precision kernel.Precision
 }
 
@@ -42,8 +42,8 @@ func (m *Model) Targets(math kernel.Math, precision kernel.Precision) []Target {
 		{Kernels: kernel.LatestVersion, Precision: precision, Math: math},
 		{Kernels: kernel.LatestVersion, Precision: precision, Math: math, Backend: "cuda"},
 	}
-	if precision != kernel.Int8Precision && (math != kernel.ExactMath || m.AsksForHalf()) {
-		all = slices.Insert(all, 1, Target{Kernels: kernel.VersionWith(false, false), Backend: "cuda"})
+	if precision == kernel.Int8Precision || math != kernel.ExactMath || m.AsksForHalf() {
+		all = slices.Insert(all, 1, Target{Kernels: kernel.VersionWith(false, m.NeedsArrayKernels()), Backend: "cuda"})
 	}
 	switch graph := m.source.Graph; {
 	case precision == kernel.Int8Precision || m.NeedsArrayKernels():

@@ -94,8 +94,8 @@ func TestHalfMathIsCloseToFloat32AndEqualOnEveryBackend(t *testing.T) {
 			if onGPU, _ := runFor(t, half, g, x); !bytes.Equal(onGPU.Data, have.Data) {
 				t.Error("a GPU's commands give other bits")
 			}
-			if old, _ := runFor(t, onnx.Target{Math: kernel.HalfMath, Kernels: 7}, g, x); !bytes.Equal(old.Data, want.Data) {
-				t.Error("version 7 does not compute in float32")
+			if old, _ := runFor(t, onnx.Target{Math: kernel.HalfMath, Kernels: 9}, g, x); !bytes.Equal(old.Data, want.Data) {
+				t.Error("version 9 does not compute in float32")
 			}
 		})
 	}

@@ -95,11 +95,12 @@
 #define MESH_CHAIN 0x8 // GemmGGUF: always use a single sum, as for M > FewRows
 #define MESH_ACCUMULATE 0x1 // GemmGGUFBack: add the product to Dst
 #define MESH_ADD_TO 0x4 // GemmRotated, GemmHalf: start the sum from Dst
+#define MESH_UNGUARDED 0x8 // 
 #define MESH_MASKED 0x2 // SDPA: B ends with a mask that is added to the scores
 #define MESH_MASK_BY_SEQUENCE 0x4 // SDPA: the mask differs between sequences
 #define MESH_MASK_BY_HEAD 0x8 // SDPA: the mask differs between heads
 #define MESH_MASK_BY_TOKEN 0x10 // SDPA: the mask differs between tokens
-#define MESH_HALF_SCORES 0x20 // SDPA: the sums over a head are those of GemmHalf
+#define MESH_HALF_SCORES 0x20 // SDPA: in version 9, the sums over a head are those of GemmHalf
 
 // Element types.
 #define MESH_TYPE_F32 0

@@ -22,6 +22,7 @@ func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 		return refuseNewerType(r.life.acc.Submit, r.spec.Kernels, cmds, j)
 	}
 	if i < 0 || kernel.Find(cmds[i].Op) == nil {
+		selectArithmetic(cmds, r.spec.Kernels)
 		return r.life.acc.Submit(cmds)
 	}
 	// The device still validates the list, because an error in an earlier command takes precedence.
@@ -35,6 +36,20 @@ func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 	return ev, err
 }
 
+// selectArithmetic sets the flags by which a device gives commands the arithmetic that they have in version v.
+func selectArithmetic(cmds []kernel.Command, v kernel.Version) {
+	for i := range cmds {
+		switch c := &cmds[i]; {
+		case c.Op.IsScaled() && !v.IsGuarded():
+			c.Flags |= kernel.Unguarded
+		case isSDPA(c.Op) && v.IsGuarded():
+			c.Flags &^= kernel.HalfScores
+		}
+	}
+}
+
+func isSDPA(op kernel.Op) bool { return op == kernel.SDPA || op == kernel.SDPABack }
+
 // indexOfNewerFeature returns the index of the first command with a type of weights or a flag that v lacks, or -1.
 func indexOfNewerFeature(cmds []kernel.Command, v kernel.Version) int {
 	for i := range cmds {
@@ -46,14 +61,21 @@ func indexOfNewerFeature(cmds []kernel.Command, v kernel.Version) int {
 }
 
 func hasNewerFlag(c *kernel.Command, v kernel.Version) bool {
-	return (c.Op == kernel.SDPA || c.Op == kernel.SDPABack) && c.Flags&kernel.HalfScores != 0 && !v.Has(kernel.GemmHalf)
+	if c.Op.IsScaled() { // No version lets a module set this flag.
+		return c.Flags&kernel.Unguarded != 0
+	}
+	return isSDPA(c.Op) && c.Flags&kernel.HalfScores != 0 && !v.Has(kernel.GemmHalf)
 }
 
 // refuseNewerFlag has the device refuse command i for a flag that no version has. The error names the original flags.
 func refuseNewerFlag(
 	submit func([]kernel.Command) (kernel.Event, error), cmds []kernel.Command, i int,
 ) (kernel.Event, error) {
-	const older, unknown = kernel.HalfScores - 1, 1 << 15
+	const unknown = 1 << 15
+	older := uint16(kernel.HalfScores - 1)
+	if cmds[i].Op.IsScaled() {
+		older = kernel.Unguarded - 1
+	}
 	refused := func(flags uint16) string { return fmt.Sprintf("unknown flags %#x", flags&^older) }
 	original := cmds[i].Flags
 	cmds[i].Flags = original&older | unknown

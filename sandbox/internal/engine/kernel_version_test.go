@@ -50,3 +50,25 @@ func TestANewerFlagIsRefusedAsByAnOlderNode(t *testing.T) {
 		}
 	}
 }
+
+func TestTheVersionAloneSelectsTheArithmeticOfMatmuls(t *testing.T) {
+	for version, want := range map[kernel.Version][3]uint16{
+		kernel.ArrayVersion | kernel.WithCustom: {kernel.Unguarded, kernel.Unguarded, kernel.HalfScores},
+		kernel.GuardedVersion:                   {},
+	} {
+		cmds := []kernel.Command{{Op: kernel.GemmHalf}, {Op: kernel.GemmRotated}, {Op: kernel.SDPA, Flags: kernel.HalfScores}}
+		selectArithmetic(cmds, version)
+		if got := [3]uint16{cmds[0].Flags, cmds[1].Flags, cmds[2].Flags}; got != want {
+			t.Errorf("version %d gives the flags %#x, want %#x", version.Number(), got, want)
+		}
+		cmds[0].Flags = kernel.Unguarded | kernel.TransB
+		submit := func(cmds []kernel.Command) (kernel.Event, error) {
+			_, _, err := new(kernel.Checker).List(cmds, kernel.Reference{})
+			return 0, err
+		}
+		_, err := refuseNewerFlag(submit, cmds, indexOfNewerFeature(cmds, version))
+		if err == nil || !strings.HasSuffix(err.Error(), "unknown flags 0x8") {
+			t.Errorf("version %d lets a module choose: %v", version.Number(), err)
+		}
+	}
+}

@@ -202,6 +202,7 @@ func quoteColumns(a wire.Auction) []term.Column[quoteView] {
 		{Head: "exchange", Cell: quoteView.exchangeText},
 		{Head: "device memory", Cell: quoteView.memoryText},
 		{Head: "upload", Cell: quoteView.uploadText},
+		{Head: "format", Cell: func(v quoteView) string { return v.Format }},
 		{Head: "results", Cell: quoteView.resultsText},
 		{Head: "checks", Cell: func(v quoteView) string { return v.checksText(v.Team) }},
 		{Head: "rent", Cell: func(v quoteView) string { return v.Rent.priceText() }},

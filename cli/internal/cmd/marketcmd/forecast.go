@@ -19,6 +19,7 @@ type Plan struct {
 	Survey       client.Survey
 	Work         *Work
 	DeviceMemory uint64 // the peak in bytes
+	Format       string // see jobspec.Options
 	Forecast     *client.Forecast
 }
 
@@ -34,6 +35,7 @@ type forecastView struct {
 	Checks       string       `json:"checks,omitempty"`        // noChecks, wholeChecks or partChecks
 	ChecksReason string       `json:"checks_reason,omitempty"` // see client.Forecast.CheckNote
 	Inexact      bool         `json:"inexact,omitempty"`       // see client.Forecast
+	Format       string       `json:"format,omitempty"`        // of large matmuls, if the job asks for one
 
 	// These fields are set for data-parallel training.
 	Exchange    *[2]float64 `json:"exchange_s,omitempty"`   // the part of Duration that is spent on the network
@@ -57,7 +59,7 @@ type refusalView struct {
 
 // view returns the printed form of a plan's estimates, for a job with the given offers and number of tasks.
 func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
-	v := forecastView{DeviceMemory: p.DeviceMemory, Duration: p.Work.duration(offers, shards)}
+	v := forecastView{DeviceMemory: p.DeviceMemory, Format: p.Format, Duration: p.Work.duration(offers, shards)}
 	f := p.Forecast
 	if f == nil {
 		return v

@@ -56,6 +56,8 @@ const unordered, notLess = 3, 5
 
 // scaledKernels emits the kernels of gemm_rotated and gemm_half.
 func scaledKernels() {
+	balanceLines(simdWidth{32, YMM, "balance8Lines"})
+	balanceLines(simdWidth{64, ZMM, "balance16Lines"})
 	rotateLines(simdWidth{32, YMM, "rotate8Lines"})
 	rotateLines(simdWidth{64, ZMM, "rotate16Lines"})
 	quantizeHalfLines(simdWidth{32, YMM, "quantize8HalfLines"})

@@ -23,7 +23,7 @@ func Exact() (all []Case) {
 	all = append(all, Arrays()...)
 	layers := []*selftest.Case{layer(1), layer(7)}
 	for _, op := range []kernel.Op{kernel.GemmRotated, kernel.GemmHalf} {
-		layers = append(layers, scaledLayers(op), scaledResults(op))
+		layers = append(layers, scaledLayers(op), scaledResults(op), coarseLines(op))
 		layers = append(layers, adaptedLayers(op)...)
 	}
 	return append(all, lists(append(layers, batchCases()...))...)

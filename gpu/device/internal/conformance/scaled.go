@@ -28,21 +28,45 @@ func scaledCommands(op kernel.Op) []kernel.Command {
 	strided := selftest.Scaled(op, kernel.Q80, kernel.AddTo, 35, 288, 67)
 	strided.Params = [10]uint32{kernel.GemmLeadA: 69, kernel.GemmLeadB: 320, kernel.GemmLeadDst: 291}
 	strided.A.Offset, strided.B.Offset, strided.Dst.Offset = 4, 4, 4
-	return []kernel.Command{
+	return selftest.InBothVersions(
 		strided, selftest.Scaled(op, kernel.F32, kernel.TransB, 131, 130, 323),
 		selftest.Scaled(op, kernel.F32, kernel.TransA, 261, 33, 128), selftest.Scaled(op, kernel.Q4K, 0, 19, 512, 65),
 		selftest.Scaled(op, kernel.BF16, kernel.TransB, 5, 7, 160),
 		selftest.Scaled(op, kernel.F16, kernel.TransB, 5, 7, 160),
+	)
+}
+
+// coarseLines returns products in which outliers make some rows and some columns coarse. In the first, a term is dead
+// although a later column has it.
+func coarseLines(op kernel.Op) *selftest.Case {
+	const m, n, k = 67, 70, kernel.ChainLength + 70
+	c := selftest.NewCase(kernel.Find(op).Name+" coarse lines", selftest.Ordinary)
+	a := c.Add(kernel.Command{Op: kernel.Add, M: m, N: k}).Dst
+	b := c.Add(kernel.Command{Op: kernel.Add, M: n, N: k}).Dst
+	fill := func(o kernel.Operand, first uint64, count uint32, v float32) {
+		o.Offset = 4 * first
+		c.Add(kernel.Command{Op: kernel.Fill, M: 1, N: count, Dst: o, Params: [10]uint32{math.Float32bits(v)}})
 	}
+	for _, at := range []uint64{5, 3*k + 400, 40 * k, m*k - 1} {
+		fill(a, at, 1, 1e4)
+		fill(b, at+n, 1, -9999)
+	}
+	fill(b, 0, kernel.BalanceColumns+1, 0)
+	for _, flags := range []uint16{0, kernel.TransB, kernel.TransA | kernel.AddTo} {
+		product := selftest.Scaled(op, kernel.F32, flags, m, n, k)
+		product.A, product.B, product.C = a, b, selftest.Present
+		c.Add(product)
+	}
+	return c
 }
 
 // scaledLayers returns a list in which a backend can reuse its quantized copy of A, and places where it must not.
 func scaledLayers(op kernel.Op) *selftest.Case {
 	const side = 64
 	c := selftest.NewCase(kernel.Find(op).Name+" layers", selftest.Ordinary)
-	x := c.Add(selftest.Scaled(op, kernel.F32, 0, side, 5, side)).A
+	x := c.Add(selftest.Scaled(op, kernel.F32, kernel.Unguarded, side, 5, side)).A
 	linear := func(t kernel.DType, flags uint16) {
-		cmd := selftest.Scaled(op, t, flags, side, 32, side)
+		cmd := selftest.Scaled(op, t, flags|kernel.Unguarded, side, 32, side)
 		cmd.A = x
 		c.Add(cmd)
 	}
@@ -64,7 +88,7 @@ func scaledResults(op kernel.Op) *selftest.Case {
 		{Op: kernel.Expression, M: 1, N: 1, K: rows, L: width, Flags: kernel.Broadcast(1, 3),
 			Params: kernel.Load(0, 0).Mul(kernel.Load(1, 0)).Params()},
 	} {
-		product := selftest.Scaled(op, kernel.F32, kernel.TransB, rows, 3, width)
+		product := selftest.Scaled(op, kernel.F32, kernel.TransB|kernel.Unguarded, rows, 3, width)
 		product.A = c.Add(producer).Dst
 		c.Add(product)
 	}
@@ -92,12 +116,12 @@ func (l layout) index(row, column int) int {
 	return row*l.lead + column
 }
 
-// scaledProduct returns a case with padded rows. The reference multiplies the integers in float64.
+// scaledProduct returns a case with padded rows. The reference multiplies the integers in float64, without a guard.
 func scaledProduct(op kernel.Op, t kernel.DType, flags uint16, m, n, k int) testCase {
 	inA := newLayout(m, k, 3, flags&kernel.TransA != 0)
 	inB := newLayout(k, n, t.Format().Elements, flags&kernel.TransB != 0)
 	inDst := newLayout(m, n, 1, false)
-	c := selftest.Scaled(op, t, flags, uint32(m), uint32(n), uint32(k))
+	c := selftest.Scaled(op, t, flags|kernel.Unguarded, uint32(m), uint32(n), uint32(k))
 	for i, l := range []layout{inA, inB, inDst} {
 		c.Params[kernel.GemmLeadA+i] = uint32(l.lead)
 	}

@@ -101,6 +101,14 @@ func (p *Plan) matmulDepth(name string) (depth, bool) {
 		return unsliced(ceilDiv(k, thinChains*chainLength) * (chainLength/2 + thinChains)), true
 	case "pack_floats", "pack_weights":
 		return unsliced(kernel.RotatedBlock / 2), true
+	case "balance_terms":
+		return unsliced(kernel.BalanceColumns), true
+	case "drop_coarse":
+		return unsliced(ceilDiv(k, kernel.RotatedBlock) * 4), true
+	case "list_coarse":
+		return unsliced(size/8 + 2*ceilDiv(uint64(max(q[1], q[3])), size)), true
+	case "gemm_coarse":
+		return unsliced(setupSteps + k), true
 	case "gemm_rotated", mmaRotated, mmaI8, mmaAffine:
 		return unsliced(setupSteps + k/4), true
 	case "gemm_half", mmaHalf:

@@ -18,7 +18,6 @@ const (
 	expressionQuads    = "expression_quads"
 	mmaRotated         = "mma_rotated"
 	mmaHalf            = "mma_half"
-	mmaSDPA            = "mma_sdpa"
 	mmaI8              = "mma_i8"
 	mmaAffine          = "mma_affine"
 	attentionBackTiled = "attention_back_tiled"
@@ -79,11 +78,9 @@ func candidates(c *kernel.Command, eager bool) (names [2]string) {
 			names[0] = attentionBackTiled
 		}
 	case kernel.SDPA, kernel.SDPABack:
-		if c.K%4 == 0 && c.Params[kernel.SDPARows] <= heldScores*LargeGroup && allAligned(c) {
+		isFloat32 := c.Flags&kernel.HalfScores == 0
+		if isFloat32 && c.K%4 == 0 && c.Params[kernel.SDPARows] <= heldScores*LargeGroup && allAligned(c) {
 			names[0] = sdpaTiled
-			if c.Flags&kernel.HalfScores != 0 {
-				names[0] = mmaSDPA
-			}
 		}
 	case kernel.Expression:
 		elements := uint64(c.M) * uint64(c.N) * uint64(c.K) * uint64(c.L)

@@ -11,7 +11,7 @@ import (
 func TestRotatedOperandsAreQuantizedOnceIfTheyFit(t *testing.T) {
 	const floats, weights = "pack_floats", "pack_weights"
 	rotated := func(flags uint16, m, n, k uint32) kernel.Command {
-		c := selftest.Scaled(kernel.GemmRotated, kernel.Q80, flags, m, n, k)
+		c := selftest.Scaled(kernel.GemmRotated, kernel.Q80, flags|kernel.Unguarded, m, n, k)
 		accept(&c)
 		return c
 	}
@@ -70,7 +70,7 @@ func TestOnlyTheKernelThatWroteAllOfAQuantizesIt(t *testing.T) {
 		"some rows":       {[]kernel.Command{ofSomeRows}, 0, []string{"rmsnorm", "pack_floats"}},
 		"a batch":         {[]kernel.Command{other, formula}, 0, []string{"expression", "pack_floats"}},
 	} {
-		product := selftest.Scaled(kernel.GemmRotated, kernel.Q80, tc.flags, side, side, side)
+		product := selftest.Scaled(kernel.GemmRotated, kernel.Q80, tc.flags|kernel.Unguarded, side, side, side)
 		accept(&product)
 		product.A = x
 		got, _, _ := plan(t, true, append(tc.before, product))
@@ -81,7 +81,10 @@ func TestOnlyTheKernelThatWroteAllOfAQuantizesIt(t *testing.T) {
 }
 
 func TestProductTakesOverOnlyAnAdapterWithTheSameResult(t *testing.T) {
-	const floats, weights, packed = "pack_floats", "pack_weights", "pack_adapter"
+	const packed = "pack_adapter"
+	ofProduct := []string{
+		"balance_terms", "pack_floats", "pack_weights", "drop_coarse", "list_coarse", mmaRotated, "gemm_coarse",
+	}
 	product := selftest.Scaled(kernel.GemmRotated, kernel.Q80, kernel.TransB|kernel.AddTo, 64, 512, 128)
 	accept(&product)
 	for name, tc := range map[string]struct {
@@ -89,18 +92,18 @@ func TestProductTakesOverOnlyAnAdapterWithTheSameResult(t *testing.T) {
 		want   []string
 	}{
 		"the same":     {func(*kernel.Command) {}, []string{packed}},
-		"another":      {func(c *kernel.Command) { c.Dst.Offset = 16 }, []string{gemmShallow, floats}},
-		"some rows":    {func(c *kernel.Command) { c.M = 63 }, []string{gemmShallow, floats}},
-		"a batch":      {func(c *kernel.Command) { c.L = 2 }, []string{gemmShallow, floats}},
-		"a bias":       {func(c *kernel.Command) { c.C.Buffer = 4 }, []string{gemmShallow, floats}},
-		"longer rows":  {func(c *kernel.Command) { c.Params[kernel.GemmLeadDst] = 516 }, []string{gemmShallow, floats}},
-		"a large rank": {func(c *kernel.Command) { c.K = 17 }, []string{"gemm", floats}},
+		"another":      {func(c *kernel.Command) { c.Dst.Offset = 16 }, []string{gemmShallow}},
+		"some rows":    {func(c *kernel.Command) { c.M = 63 }, []string{gemmShallow}},
+		"a batch":      {func(c *kernel.Command) { c.L = 2 }, []string{gemmShallow}},
+		"a bias":       {func(c *kernel.Command) { c.C.Buffer = 4 }, []string{gemmShallow}},
+		"longer rows":  {func(c *kernel.Command) { c.Params[kernel.GemmLeadDst] = 516 }, []string{gemmShallow}},
+		"a large rank": {func(c *kernel.Command) { c.K = 17 }, []string{"gemm"}},
 	} {
 		adapter := kernel.Command{Op: kernel.Gemm, M: 64, N: 512, K: 8}
 		accept(&adapter)
 		tc.change(&adapter)
 		got, _, _ := plan(t, true, []kernel.Command{product, adapter, product})
-		want := slices.Concat([]string{floats, weights, mmaRotated}, tc.want, []string{weights, mmaRotated})
+		want := slices.Concat(ofProduct, tc.want, ofProduct)
 		if !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}

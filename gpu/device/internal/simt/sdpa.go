@@ -121,7 +121,7 @@ func (p *Plan) sdpaDepth(name string) (depth, bool) {
 		return unsliced(2*heldScores + rows/128), true
 	case "sdpa_tiled_result":
 		return unsliced(rows / chainLength), true
-	case "sdpa_scores", "sdpa_half_scores", sdpaTiled, mmaSDPA:
+	case "sdpa_scores", "sdpa_half_scores", sdpaTiled:
 		return unsliced(uint64(c.K)), true
 	case "sdpa_softmax":
 		return unsliced(setupSteps + rows/2), true

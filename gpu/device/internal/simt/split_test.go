@@ -172,7 +172,8 @@ func TestOnlyLongLaunchesAreSplit(t *testing.T) {
 		"prefill": {selftest.Linear(kernel.Q4K, 0, 512, 14336, 4096),
 			[]string{"gemm_gguf_quantize", "mma_prefill__Q4_K"}},
 		"a large matmul": {kernel.Command{Op: kernel.GemmHalf, M: 2048, N: 4096, K: 2048},
-			[]string{"pack_floats", "pack_floats", mmaHalf}},
+			[]string{"balance_terms", "pack_floats", "pack_floats", "drop_coarse", "list_coarse", mmaHalf, "gemm_coarse",
+				"gemm_coarse", "gemm_coarse"}},
 		"the gradient of 128 experts": {
 			kernel.Command{Op: kernel.GemmExperts, M: 16384, N: 2048, K: 768, L: 128, B: kernel.Operand{Type: kernel.Q4K}},
 			[]string{"gemm_experts_sort", "gemm_experts", "gemm_experts"}},

@@ -26,7 +26,7 @@ func trials() (all []trial) {
 		attentionTrial())
 	all = append(all, trainingTrials()...)
 	all = append(all, integerTrials()...)
-	all = append(all, sdpaTrial(sdpaTiled, 0), sdpaTrial(mmaSDPA, kernel.HalfScores), expressionTrial())
+	all = append(all, sdpaTrial(), expressionTrial())
 	// Graphs save the time to launch kernels, so many small ones are timed.
 	norm := kernel.Command{Op: kernel.RMSNorm, M: 1, N: 100}
 	graphs := trial{name: Graphs}
@@ -120,14 +120,11 @@ func linearTrial(name string, k uint32, timed kernel.Command) trial {
 	return t
 }
 
-func sdpaTrial(name string, flags uint16) trial {
+func sdpaTrial() trial {
 	narrow := selftest.SDPA{Sequences: 1, Tokens: 19, Heads: 6, KVHeads: 2, Dim: 8, Rows: 21, Flags: kernel.Causal}
 	wide := selftest.SDPA{Sequences: 1, Tokens: 3, Heads: 1, KVHeads: 1, Dim: 68, Rows: 390, Dropout: 0.5}
 	timed := selftest.SDPA{Sequences: 1, Tokens: 1024, Heads: 8, KVHeads: 2, Dim: 128, Rows: 1024, Flags: kernel.Causal}
-	for _, s := range []*selftest.SDPA{&narrow, &wide, &timed} {
-		s.Flags |= flags
-	}
-	return trial{name: name, check: append(narrow.Commands(), wide.Commands()...), timed: timed.Commands()[1]}
+	return trial{name: sdpaTiled, check: append(narrow.Commands(), wide.Commands()...), timed: timed.Commands()[1]}
 }
 
 func expressionTrial() trial {

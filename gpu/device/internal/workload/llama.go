@@ -42,7 +42,6 @@ func All() (all []*Workload) {
 	})
 	add("adapter", func(w *Workload) { w.adapt(w.newLinear(width, hidden), w.matrix(hidden), w.matrix(width)) })
 	add("attention", attention)
-	addHalf("16-bit attention", attention)
 	add("attention's gradient", func(w *Workload) { w.attend(kernel.SDPABack, w.qkv()[0], w.qkv(), w.matrix(width)) })
 	add("int8 LoRA step", (*Workload).loraStep)
 	addHalf("16-bit LoRA step", (*Workload).loraStep)
@@ -92,9 +91,6 @@ func (w *Workload) attend(op kernel.Op, dst matrix, qkv []matrix, grad matrix) {
 	c := kernel.Command{
 		Op: op, Flags: kernel.Causal, M: tokens, N: heads, K: headSize, L: kvHeads,
 		Dst: dst.Operand, A: qkv[0].Operand, B: qkv[1].Operand, C: grad.Operand,
-	}
-	if w.product == kernel.GemmHalf {
-		c.Flags |= kernel.HalfScores
 	}
 	scale := math.Float32bits(float32(1 / math.Sqrt(headSize)))
 	c.Params = [10]uint32{kernel.SDPASequences: 1, kernel.SDPARows: tokens, kernel.SDPAScale: scale}

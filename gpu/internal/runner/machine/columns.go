@@ -80,9 +80,21 @@ func (m *Machine) ConvOfBatch(c kernel.Command, shape []int, x, filters *Value, 
 	taps, windows := windowSizes(c.Params)
 	images, n := int(c.M), int(c.N)
 	out, filters := m.Empty(x.Type, int(c.L), n/int(c.L), images*windows), m.inGroups(&c, filters, filters.Len()/n)
+	if scaled != 0 {
+		out = m.Reshape(out, int(c.L), images*windows, n/int(c.L)).Move(1, 2) // See ApplyFilters.
+	}
 	for at, count := range m.Parts(images, int(c.K)*taps*windows, max(summedLen, m.TileLen())) {
 		columns := m.inGroups(&c, m.Unfold(x.Slice(0, at, count, 1), c.Params), count*windows)
-		m.MatMulInto(out.Slice(2, at*windows, count*windows, 1), filters, columns, Epilogue{Scaled: scaled})
+		part := out.Slice(2, at*windows, count*windows, 1)
+		if scaled == 0 {
+			m.MatMulInto(part, filters, columns, Epilogue{})
+		} else {
+			m.MatMulInto(part.Move(1, 2), columns.Move(1, 2), filters.Move(1, 2), Epilogue{Scaled: scaled})
+		}
+	}
+	if scaled != 0 {
+		byGroup := m.Reshape(out.Move(1, 2), int(c.L), images, windows, n/int(c.L))
+		return m.Reshape(m.Dense(byGroup.Transpose(1, 0, 3, 2)), shape...)
 	}
 	return m.Reshape(m.Dense(m.Reshape(out, n, images, windows).Move(0, 1)), shape...)
 }
@@ -95,7 +107,7 @@ func (m *Machine) InputGradient(c kernel.Command, shape []int, gradient, filters
 	taps, windows := windowSizes(c.Params)
 	out, transposed := m.Empty(gradient.Type, shape...), m.inGroups(&c, filters, filters.Len()/int(c.N)).Move(1, 2)
 	for at, count := range m.Parts(int(c.M), int(c.K)*taps*windows, max(summedLen, m.TileLen())) {
-		columns := m.MatMul(transposed, m.byChannel(&c, gradient.Slice(0, at, count, 1)), Epilogue{Scaled: scaled})
+		columns := m.ApplyFilters(transposed, m.byChannel(&c, gradient.Slice(0, at, count, 1)), scaled)
 		m.FoldInto(out.Slice(0, at, count, 1), columns, c.Params)
 	}
 	return out

@@ -10,7 +10,7 @@ import (
 const minHalfSide = kernel.RotatedBlock
 
 // HasHalf reports whether a node that asks for 16 bits gets them. A job in int8 keeps float32 for its other products.
-func (m *Machine) HasHalf() bool { return m.Kernels.Has(kernel.GemmHalf) && !m.Int8 && !m.folding }
+func (m *Machine) HasHalf() bool { return m.Kernels.IsGuarded() && !m.Int8 && !m.folding }
 
 // SuitsHalf reports whether the product of a layer's input a with the matrix b gains from 16 bits. The number of tokens
 // does not matter, so that further ones change no result. Only the gradient of the weights, which sums over the tokens,
@@ -32,7 +32,8 @@ func (p Products) Add(q Products) Products {
 }
 
 // TakesInt8 reports whether the product of a linear layer's input, which has the given number of rows, with the matrix
-// b computes in int8. It does if m.Int8 is set, the product is large, and no constant is being computed (see Fold).
+// b computes in int8. It does if m.Int8 is set, the kernels have their guard, the product is large, and no constant is
+// being computed (see Fold).
 //
 // As a side effect, TakesInt8 adds such a product to m.LargeProducts and to the plan being traced,
 // even if m.Int8 is off, so that an estimate can tell how much work int8 would cover. An operator must therefore ask
@@ -49,7 +50,7 @@ func (m *Machine) TakesInt8(rows int, b *Value, asksForHalf bool) bool {
 	if m.plan != nil {
 		m.plan.large = m.plan.large.Add(cost)
 	}
-	return m.Int8
+	return m.Int8 && m.Kernels.IsGuarded()
 }
 
 // rotatedCost returns the approximate cost of a product with the int8 kernel GemmRotated, assuming that a constant b is
@@ -62,6 +63,19 @@ func rotatedCost(rows int, b *Value) kernel.Cost {
 		ofB = ofInt8
 	}
 	return kernel.Cost{FLOP: 2 * m * n * k, Bytes: 4*m*n + ofFloat32*m*k + ofB*k*n}
+}
+
+// ApplyFilters multiplies filters by matrices with a column for each pixel or window, with the block-scaled kernel
+// scaled unless that is zero. Such a kernel keeps only its rows independent, so it computes the transposed product, and
+// the result is then a transposed view.
+func (m *Machine) ApplyFilters(filters, columns *Value, scaled kernel.Op) *Value {
+	if scaled == 0 {
+		return m.MatMul(filters, columns, Epilogue{})
+	}
+	for filters.Rank() < columns.Rank() { // MatMul would otherwise copy the columns to one tall matrix.
+		filters = filters.Unsqueeze(0)
+	}
+	return m.MatMul(columns.Move(-1, -2), filters.Move(-1, -2), Epilogue{Scaled: scaled}).Move(-1, -2)
 }
 
 // matMulScaled writes the product of a and b to dst with a block-scaled kernel. It is the path of MatMulInto for
@@ -79,25 +93,32 @@ func (m *Machine) matMulScaled(dst, a, b *Value, e Epilogue) {
 	}
 }
 
-// multiplyScaled halves the longest side of a product until it fits in a command. Each command quantizes its parts of
-// both operands, which costs least for a cube. The kernel's bits do not depend on the division.
+// maxScaledWeights is the most elements of the right operand of a block-scaled matmul.
+const maxScaledWeights = 1 << 24
+
+// multiplyScaled halves a product until it fits in a command. Dividing its columns or its sums changes the bits, so
+// that depends only on the shape of b. Dividing its rows changes none, and depends on the target.
 func (m *Machine) multiplyScaled(dst, a, b *Value, e Epilogue) {
 	rows, columns, depth := dst.Dim(0), dst.Dim(1), a.Dim(1)
-	longest := max(rows, columns, depth)
-	if depth <= e.Scaled.FastDepth() && rows*columns <= m.scaledCommandFLOP(e.Scaled)/(2*depth) {
+	isWide := depth <= e.Scaled.FastDepth() && columns*depth > maxScaledWeights
+	isTall := depth <= e.Scaled.FastDepth() && !isWide
+	if isTall && rows*columns <= m.scaledCommandFLOP(e.Scaled)/(2*depth) {
 		m.emit(m.gemmScaled(dst, a, b, e))
 		return
 	}
-	if depth > e.Scaled.FastDepth() {
-		longest = depth
+	length := depth
+	if isTall {
+		length = rows
+	} else if isWide {
+		length = columns
 	}
-	for i, half := range halve(longest) {
+	for i, half := range halve(length) {
 		of := func(v *Value, axis int) *Value { return v.Slice(axis, half[0], half[1], 1) }
 		part := e
-		switch longest {
-		case rows:
+		switch {
+		case isTall:
 			m.multiplyScaled(of(dst, 0), of(a, 0), b, part)
-		case columns:
+		case isWide:
 			if e.Bias != nil {
 				part.Bias = of(m.Reshape(e.Bias, columns), 0)
 			}

@@ -14,13 +14,11 @@ type SDPA struct {
 	// Mask is added to the scores. It is nil, or broadcasts to [batch, heads, queries, keys].
 	Mask           *Value
 	Causal         bool
-	Half           bool // the scores may compute in 16 bits
+	Half           bool // the node computes in 16 bits, although these kernels do not
 	Scale, Dropout float32
 	// Seed sets the seed and the counter, unless Dropout is zero.
 	Seed Patch
 }
-
-func (a SDPA) hasHalfScores() bool { return a.Half && a.Query.Dim(3) >= minHalfSide }
 
 // SuitsSDPA reports whether the kernels can compute an attention, and gain from it. The answer decides the rounding and
 // the dropout, so it must not depend on the backend.
@@ -31,7 +29,7 @@ func (m *Machine) SuitsSDPA(a SDPA) bool {
 	q, k, v := a.Query, a.Key, a.Value
 	width := q.Dim(3)
 	// In 16 bits, a short sequence must round like the start of a long one.
-	hasEnoughTokens := q.Dim(2) >= kernel.MinSDPATokens || a.hasHalfScores() && q.Dim(2) > 1
+	hasEnoughTokens := q.Dim(2) >= kernel.MinSDPATokens || a.Half && width >= minHalfSide && q.Dim(2) > 1
 	return hasEnoughTokens && k.Dim(2) <= kernel.MaxSDPARows &&
 		k.Dim(3) == width && v.Dim(3) == width && width <= kernel.MaxSDPAHead
 }
@@ -77,9 +75,6 @@ func (m *Machine) sdpaCommand(op kernel.Op, a SDPA) kernel.Command {
 	}
 	if a.Causal {
 		c.Flags |= kernel.Causal
-	}
-	if a.hasHalfScores() {
-		c.Flags |= kernel.HalfScores
 	}
 	parts := []*Value{swapHeads(a.Key), swapHeads(a.Value)}
 	if a.Mask != nil {

@@ -39,8 +39,7 @@ func (c *call) pixels(images *value) *value {
 
 // mixChannels multiplies the channels of each pixel by a matrix.
 func (c *call) mixChannels(matrix, images *value, scaled kernel.Op) *value {
-	return c.Reshape(c.MatMul(matrix, c.pixels(images), machine.Epilogue{Scaled: scaled}),
-		with(images.Shape, 1, matrix.Dim(0))...)
+	return c.Reshape(c.Dense(c.ApplyFilters(matrix, c.pixels(images), scaled)), with(images.Shape, 1, matrix.Dim(0))...)
 }
 
 func (c *call) pointwiseFilterGradient(x, gradient, filters *value) *value {

@@ -85,8 +85,8 @@ func addToDst(c *kernel.Command) {
 	}
 }
 
-// halveRotated halves the longest side of a GemmRotated, which changes no bit. Each part quantizes its share of both
-// operands, and that costs least for a cube.
+// halveRotated halves the longest side of a GemmRotated. Each part quantizes its share of both operands, and that costs
+// least for a cube.
 func halveRotated(c kernel.Command) []kernel.Command {
 	const unit = 512 // So many elements of any type are whole blocks and whole words.
 	longest := max(c.M, c.N, c.K)

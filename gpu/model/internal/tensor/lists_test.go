@@ -96,6 +96,7 @@ func (d dividing) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	return d.Backend.Launch(stop, parts)
 }
 
+// int8Product returns a product without its guard, which would balance each part by its own columns.
 func int8Product(t kernel.DType, flags uint16, m, n, k uint32) kernel.Command {
-	return selftest.Scaled(kernel.GemmRotated, t, flags, m, n, k)
+	return selftest.Scaled(kernel.GemmRotated, t, flags|kernel.Unguarded, m, n, k)
 }

@@ -29,7 +29,8 @@ type Base struct {
 	Device llm.InputDevice
 	Path   string // for a split model, the path of its first part
 	File   *gguf.File
-	// Kernels is the version of the kernel table that the device accepts. It affects the speed, but not the results.
+	// Kernels is the version of the kernel table that the device accepts. It affects the speed, and the results only in
+	// that Precision needs kernel.GuardedVersion. With an earlier one, the layers compute in float32.
 	Kernels kernel.Version
 	// Precision is the arithmetic of the model's large linear layers, including its head.
 	Precision kernel.Precision

@@ -114,8 +114,12 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 // allocate creates everything on the device except the weights. The layers may keep so many bytes of activations.
 func (n *Network) allocate(keptBytes uint64) error {
 	first := n.params.Find(n.params.Tensors[0].Name)
+	precision := n.precision
+	if !n.kernels.IsGuarded() {
+		precision = kernel.Float32Precision
+	}
 	n.tape = tensor.NewTape(tensor.TapeConfig{
-		Device: n.dev, Kernels: n.kernels, Precision: n.precision, MaxLength: n.length,
+		Device: n.dev, Kernels: n.kernels, Precision: precision, MaxLength: n.length,
 		Parameters: first.Value.Buffer, Gradients: first.Slope.Buffer,
 	})
 	n.arena.Device = n.dev

@@ -25,5 +25,6 @@
 #include "experts.cl"
 #include "quantizers.cl"
 #include "scaled.cl"
+#include "scaled_guard.cl"
 #include "scaled_fused.cl"
 #include "sdpa.cl"

@@ -15,4 +15,3 @@
 #include "fast_attention_back.cl"
 #include "fast_integers.cl"
 #include "fast_scaled.cl"
-#include "fast_sdpa_half.cl"

@@ -19,6 +19,24 @@ INLINE void hadamard(float *v) {
     }
 }
 
+// balance multiplies the nonzero elements of a block by their factors, and reports whether it is then coarse. A dead
+// term has a factor of zero in A, and an infinite one in B.
+INLINE bool balance(float *v, global const float4 *factors, bool is_b) {
+  float s[4] = {0};
+  uint live = 0, resolved = 0, seen = 0;
+#pragma unroll
+  for (uint i = 0; i < BLOCK_TERMS; i++) {
+    float factor = float_of(factors[i / 4], i);
+    live += factor != (is_b ? INFINITY : 0);
+    v[i] = v[i] != 0 ? v[i] * factor : 0;
+    s[i % 4] = fma(v[i], v[i], s[i % 4]), seen |= as_uint(v[i]);
+  }
+  float limit = fma((s[0] + s[1]) + (s[2] + s[3]), 0x1p-11f, 0x1p-110f);
+#pragma unroll
+  for (uint i = 0; i < BLOCK_TERMS; i++) resolved += v[i] * v[i] > limit;
+  return seen << 1 != 0 && BLOCK_TERMS * resolved < max(1u, live * (is_b ? 42 : 23));
+}
+
 // SUM_BIAS is 1.5·2^23. A sum with it is rounded to an integer, which is in its low bits.
 #define SUM_BIAS 0x1.8p23f
 

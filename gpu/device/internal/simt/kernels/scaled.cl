@@ -5,7 +5,8 @@ enum { GEMM_HALF = 145, ADD_TO = 4 };
 
 // A panel holds quantized lines in scratch memory, in slabs of 64 bytes. A block of gemm_rotated is one slab, and one
 // of gemm_half is two with the same scale. The first slabs of all lines are adjacent, then the second ones and so on,
-// so a tile reads contiguous memory. The scales follow the integers, in the same order.
+// so a tile reads contiguous memory. The scales follow the integers, in the same order. A word for each line
+// follows them; see coarse_lines.
 typedef struct {
   global uint4 *ints;
   global float *scales;
@@ -22,15 +23,16 @@ INLINE panel panel_at(global float *scratch, uint at, uint lines, const call *x)
 }
 
 // The two quantizing kernels fill the panel at q[2] with the q[1] lines that start at line q[0]. These belong to A if
-// q[2] is zero, and otherwise to B. A thread holds one block in its registers.
+// q[2] is zero, and otherwise to B. A thread holds one block in its registers. The factors of balance_terms are at q[4],
+// which is zero for a product without a guard.
 typedef struct {
   bool is_b, by_rows; // by_rows says that each line is a stored row
   uint type;
   size_t lead;
 } scaled_operand;
 
-INLINE scaled_operand operand_of(const call *x) {
-  bool is_b = x->q[2] != 0, by_rows = is_b ? x->flags & TRANS_B : !(x->flags & TRANS_A);
+INLINE scaled_operand operand_of(const call *x, bool is_b) {
+  bool by_rows = is_b ? x->flags & TRANS_B : !(x->flags & TRANS_A);
   uint lead = is_b ? x->p[1] : x->p[0];
   return (scaled_operand){is_b, by_rows, is_b ? x->b : F32, lead ? lead : by_rows ? x->k : is_b ? x->n : x->m};
 }
@@ -50,17 +52,22 @@ INLINE void store_slab(panel to, uint slab, uint line, const uint4 *ints, float 
   for (uint i = 0; i < 4; i++) to.ints[4 * at + i] = ints[i];
 }
 
-// store_block quantizes a block of a line into its panel.
+// store_block quantizes a block of a line into its panel. A coarse block gets zeros, and a scale of NaN.
 INLINE void store_block(global float *scratch, const call *x, uint2 own, bool is_b, float *v) {
   panel to = panel_at(scratch, x->q[2], x->q[1], x);
+  global const float4 *factors = (global const float4 *)scratch + x->q[4];
+  bool is_coarse = x->q[4] && balance(v, factors + BLOCK_TERMS / 4 * (is_b * blocks_of(x) + own.y), is_b);
+#pragma unroll
+  for (uint i = 0; i < BLOCK_TERMS; i++) v[i] = is_coarse ? 0 : v[i];
   uint4 ints[8];
   if (x->op == GEMM_HALF) {
     float scale = quantize_halves(ints, v);
+    scale = is_coarse ? NAN : scale;
     store_slab(to, 2 * own.y, own.x, ints, scale);
     store_slab(to, 2 * own.y + 1, own.x, ints + 4, scale);
   } else {
     float scale = quantize_rotated(ints, v, is_b);
-    store_slab(to, own.y, own.x, ints, scale);
+    store_slab(to, own.y, own.x, ints, is_coarse ? NAN : scale);
   }
 }
 
@@ -86,7 +93,7 @@ INLINE void load_block(float *v, global const float *from, uint type, size_t fir
 
 // pack_floats quantizes an operand of type F32, BF16 or F16.
 KERNEL(pack_floats) {
-  scaled_operand o = operand_of(&x);
+  scaled_operand o = operand_of(&x, x.q[2] != 0);
   uint2 own = block_of(&x, o.by_rows, get_local_id(0));
   if (own.x >= x.q[1]) return;
   global const float *from = o.is_b ? b : a;
@@ -106,7 +113,7 @@ KERNEL(pack_weights) {
   enum { ACROSS = SIZE / 16 };
   local uint4 ints[4 * SIZE];
   local float2 scales[4 * SIZE];
-  scaled_operand o = operand_of(&x);
+  scaled_operand o = operand_of(&x, true);
   uint t = get_local_id(0);
   uint2 own = block_of(&x, o.by_rows, t);
 #pragma nounroll

@@ -71,6 +71,25 @@ KERNEL quantize4HalfLines(const float *from, long stride, uint32_t *block) {
   }
 }
 
+// balance4Lines is balanceBlock for 4 adjacent lines.
+KERNEL balance4Lines(float *to, const float *from, long stride, const float *factors, int32_t *resolved) {
+  floats s[4] = {0};
+  uint32x4_t seen = {0}, count = {0};
+  LOOP for (long i = 0; i < 64; i += 4)
+    UNROLL for (int j = 0; j < 4; j++) {
+      floats x = vld1q_f32(from + (i + j) * stride);
+      uint32x4_t v = vbicq_u32((uint32x4_t)(x * all(factors[i + j])), vceqzq_f32(x));
+      vst1q_f32(to + 16 * (i + j), (floats)v);
+      seen |= v, s[j] = vfmaq_f32(s[j], (floats)v, (floats)v);
+    }
+  floats limit = vfmaq_f32((floats)bits(0x08800000), (s[0] + s[1]) + (s[2] + s[3]), (floats)bits(0x3a000000));
+  LOOP for (long i = 0; i < 64; i++) {
+    floats v = vld1q_f32(to + 16 * i);
+    count -= vcgtq_f32(v * v, limit);
+  }
+  vst1q_s32(resolved, (int32x4_t)vbslq_u32(vceqzq_f32((floats)seen), bits(64), count));
+}
+
 #define FOR_EACH_ROW(statement) statement(0) statement(1) statement(2) statement(3)
 
 INLINE void add_rotated(floats sums[4][2], const uint32_t *a, const uint32_t *b) {
