@@ -9,6 +9,7 @@ import torch
 import torch.nn.functional as F
 import transformers as T
 from eager import billed_flop, relative_error
+from idlemesh._format.precision import FORMAT_LABEL
 from launching import run_on_mesh
 from torch import nn
 from torch.utils.checkpoint import checkpoint
@@ -51,7 +52,7 @@ class Probe(nn.Module):
         return results | {"outside": layers.outside(x)}
 
 
-IN_HALF = {"layer", "recomputed", "convolution", "transposed", "queries"}
+IN_HALF = {"layer", "recomputed", "convolution", "transposed"}
 
 
 def loss_of(results):
@@ -74,7 +75,7 @@ def expected(model, x):
 
 
 @torch.no_grad()
-def test_map_within_autocast_rounds_layers_convolutions_and_attention():
+def test_map_within_autocast_rounds_layers_and_convolutions():
     model, x = Probe().eval(), torch.randn(96, 64)
     assert with_half(*idlemesh.map(model, [x]), model(x, None)) == IN_HALF
 
@@ -191,12 +192,48 @@ class Autocast(nn.Module):
 @torch.no_grad()
 def test_later_tokens_and_padding_change_no_earlier_bit():
     model, ids = llama(torch.float32), torch.randint(256, (1, 200))
+    # The last bits of PyTorch's rotary tables depend on their length, so all lengths share one.
+    tables = model.model.rotary_emb(torch.zeros(1), torch.arange(200)[None])
+    model.model.rotary_emb.forward = lambda x, *_, **__: tuple(table[:, : x.shape[1]] for table in tables)
     other = torch.cat([ids[:, :20], torch.randint(256, (1, 180))], 1)
     batches = [{"input_ids": x, "attention_mask": torch.ones_like(x)} for x in (ids, other, ids[:, :20], ids[:, :70])]
     batches.append({"input_ids": other, "attention_mask": (torch.arange(200) < 20).long()[None]})
     first, *others = idlemesh.map(Autocast(model), batches)
     assert precision_of(first, model(ids).logits) == "half"
     assert all(torch.equal(logits[:, :20], first[:, :20]) for logits in others)
+
+
+class Scores(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.queries, self.keys = nn.Linear(64, 64), nn.Linear(64, 64)
+
+    def forward(self, x):
+        with torch.autocast("cpu"):
+            return self.queries(x) @ self.keys(x).T
+
+
+@torch.no_grad()
+def test_later_keys_change_no_earlier_score_of_a_plain_matmul():
+    x = torch.randn(96, 64)
+    first, second = idlemesh.map(Scores(), [x, torch.cat([x[:20], 9 * torch.randn(76, 64)])])
+    assert torch.equal(first[:20, :20], second[:20, :20])
+
+
+@pytest.mark.parametrize("precision", ["float32", "int8"])
+def test_masked_padding_does_not_erase_a_gradient(precision):
+    def step(x):
+        with torch.autocast("cpu"):
+            outputs = model(x)
+        (outputs.square().mean(-1) * (x[..., 0] > -9999)).sum().backward()
+
+    model, x = nn.Linear(128, 128), torch.randn(4, 64, 128)
+    x[:, 40:, :100] = -9999
+    (want,) = torch.autograd.grad(model(x[:, :40]).square().mean(-1).sum(), model.weight)
+    run = idlemesh.loop(step, [x], state=[model], precision=precision)
+    run.wait()
+    assert run.quote.format == {"float32": "16-bit", "int8": "int8"}[precision]
+    assert relative_error([model.weight.grad], [want]) < {"float32": 2e-3, "int8": 2e-2}[precision]
 
 
 @torch.no_grad()
@@ -248,3 +285,22 @@ def test_run_that_has_begun_in_float32_stays_in_it(monkeypatch):
     assert precision_of(model.total, 2 * model(x)) == "float32"
     run(model, resume=run(model)).wait()
     assert precision_of(model.total, 4 * model(x)) == "half"
+
+
+@pytest.mark.filterwarnings("ignore:.*compute in float32")
+def test_resumed_run_keeps_the_format_that_it_was_granted(tmp_path):
+    def step(x):
+        with torch.autocast("cpu"):
+            model.total += model(x).detach()
+
+    model, x = nn.Linear(64, 64), torch.randn(8, 64)
+    model.register_buffer("total", torch.zeros(8, 64))
+    # A mesh without the kernels gives the first job this label.
+    first = idlemesh.loop(step, [x], state=[model], label={FORMAT_LABEL: "float32"})
+    second = idlemesh.loop(step, [x], state=[model], resume=first)
+    second.wait()
+    second.save(tmp_path / "run")
+    third = idlemesh.loop(step, [x], state=[model], resume=tmp_path / "run")
+    third.wait()
+    assert precision_of(model.total, 3 * model(x)) == "float32" and third.quote.format == "float32"
+    assert idlemesh.loop(step, [x], state=[model]).wait()["labels"][FORMAT_LABEL] == "16-bit"

@@ -51,6 +51,7 @@ def _write_run(archive: zipfile.ZipFile, checkpoint: Checkpoint, names: list[str
             np.save(file, checkpoint.tensors[name].numpy(), allow_pickle=False)
     manifest = {"format": _FORMAT, "journal": checkpoint.history.hash, "variables": entries}
     manifest |= {"metrics": checkpoint.own_lines, "is last": checkpoint.header.is_last}
+    manifest["granted format"] = checkpoint.granted_format
     if checkpoint.predecessor is not None:
         manifest["predecessor"] = _write_run(archive, checkpoint.predecessor, [JOURNAL])
     return manifest
@@ -89,6 +90,7 @@ def _read_run(archive: zipfile.ZipFile, unread: dict[str, zipfile.ZipInfo], mani
     checkpoint = Checkpoint(variables.history(manifest["journal"]), manifest["metrics"], variables, {}, "")
     checkpoint.header.is_last = manifest["is last"]  # A journal of format 1 does not say.
     checkpoint.header.kept = {}  # The file outlasts the jobs that hold the kept checkpoints.
+    checkpoint.granted_format = manifest.get("granted format")
     if "predecessor" in manifest:
         checkpoint.inherit(_read_run(archive, unread, manifest["predecessor"]))
     return checkpoint

@@ -241,6 +241,8 @@ class Checkpoint:
         self.leaves, self.position = history.after(len(own_lines))
         self.job = job
         """The job that has the checkpoint, unless it comes from a file."""
+        self.granted_format: str | None = None
+        """The format of the run's large products, if it has asked for one."""
         self.objects: Mapping[str, Any] = {}
         """The result of Journal.objects, which only the process that has submitted the run has."""
         self.predecessor: Checkpoint | None = None

@@ -16,6 +16,7 @@ from .._client.jobs import Job, JobStatus
 from .._client.parts import RESUMES_LABEL, first_task, has_finished, part_of, status_of_run
 from .._format.contract import STATE_DIRECTORY
 from .._format.kept import prefix_of
+from .._format.precision import FORMAT_LABEL
 from .checkpoint import SMALL_BYTES, Checkpoint, History, StateFile
 from .journal import JOURNAL, JOURNAL_LABEL
 
@@ -152,6 +153,7 @@ def _checkpoint(status: JobStatus, name: str, is_whole: bool) -> Checkpoint:
     if name:  # A running job may have found a better state since the caller has looked.
         samples = checkpoint.kept[name].samples - len(history.header.earlier_lines)
         checkpoint = Checkpoint(history, lines[:samples], outputs, outputs.files, job)
+    checkpoint.granted_format = labels.get(FORMAT_LABEL)
     if history.is_legacy and RESUMES_LABEL in labels:
         checkpoint.inherit(latest_checkpoint(status_of_run(labels[RESUMES_LABEL]), is_whole=False))
     return checkpoint

@@ -80,6 +80,8 @@ class Quote:
     """Whether the rates are zero because no provider could be priced, and not because the job is free."""
     team: bool = False
     """Whether the mesh is a team, in which the job is free and needs no max_total."""
+    format: str | None = None
+    """The format that the job gets for its large products, if it asks for one: "16-bit", "int8" or "float32"."""
 
     def scaled(self, factor: float | None) -> "Quote":
         """Returns the quote for a multiple of the work, or for an unknown amount of it."""
@@ -109,6 +111,8 @@ class Quote:
 
     def __str__(self) -> str:
         parts = [self._describe_price()]
+        if self.format:
+            parts.append(f"{self.format} products")
         for name, seconds in self.by_precision.items():
             if not math.isclose(seconds, self.gpu_seconds or 0):
                 other = replace(self, gpu_seconds=seconds, per_batch=False, per_image=False)
@@ -447,6 +451,7 @@ def quote(
         checks_reason=reply.get("checks_reason"),
         price_unknown=reply.get("price_unknown", False),
         team=reply.get("team", False),
+        format=reply.get("format"),
     )
 
 

@@ -10,6 +10,8 @@ from .._base.tree import Array
 
 Precision: TypeAlias = Literal["float32", "int8"]
 
+FORMAT_LABEL = "idlemesh/format"  # meshctl notes the granted format in this label, and keeps one that is given.
+
 Q8_0 = "Q8_0"
 # This text follows the name of a setting for a model in 4 or 8 bits.
 INT8_ADVICE = (
@@ -31,6 +33,11 @@ def runner_arguments(precision: str, autocasts: bool = True) -> list[str]:
         raise InvalidInput(f"precision must be 'float32' or 'int8', not {precision!r}")
     arguments = ["-autocast"] if autocasts else []
     return [*arguments, "-precision=int8"] if precision == "int8" else arguments
+
+
+def format_labels(granted: str | None) -> dict[str, str]:
+    """Returns the labels that give a job the format of its run's earlier jobs, if those have had one."""
+    return {FORMAT_LABEL: granted} if granted else {}
 
 
 def _suits_blocks(weight: Any) -> bool:

@@ -8,6 +8,7 @@ from .._base.errors import InvalidInput, NotFound
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus
 from .._format.contract import HELD_FILE, JOURNAL_FILE
+from .._format.precision import FORMAT_LABEL
 from .budget import MAX_JOBS
 from .service import end
 from .usage import AUTOCAST_LABEL, RELEASE_LABEL, RUN_LABEL, RUN_PREFIX, SPENT_LABEL, Usage
@@ -53,6 +54,7 @@ def take_over(usage: Usage) -> list[JobStatus]:
     usage.jobs[:] = [status["job"] for status in reversed(statuses)]
     usage.spent = spent / MICROCREDITS
     usage.autocasts = AUTOCAST_LABEL in _labels(statuses[0])
+    usage.granted_format = _labels(statuses[0]).get(FORMAT_LABEL)
     usage.running.clear()
     return statuses
 

@@ -15,7 +15,7 @@ from .._client import jobs, meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus, PathLike, Quote
 from .._format.contract import MODEL_FILE
 from .._format.onnx import sources_in
-from .._format.precision import Precision, runner_arguments
+from .._format.precision import FORMAT_LABEL, Precision, format_labels, runner_arguments
 from .budget import DEFAULT_TOTAL, SWEEP_LABEL, Budget
 from .watcher import Watcher
 
@@ -57,10 +57,13 @@ class Usage:
     """The time for which the script was held up by sending its requests."""
     autocasts: bool = True
     """Whether products compute in 16 bits where the script asks for them. A run keeps this from its first job on."""
+    granted_format: str | None = None
+    """The format of the large products in the run's ended jobs, which its later ones keep."""
 
     def charge(self, status: JobStatus) -> None:
         """Adds the price of a job that has ended."""
         self.running.pop(status["job"], None)
+        self.granted_format = (status.get("labels") or {}).get(FORMAT_LABEL, self.granted_format)
         self.spent = round(self.spent * MICROCREDITS + status["spent_ucr"]) / MICROCREDITS
 
 
@@ -165,6 +168,7 @@ class Submitter:
         spent = round(self.usage.spent * MICROCREDITS)
         labels = labels_of(self._options) | {RUN_LABEL: self.usage.id, SPENT_LABEL: spent}
         labels[RELEASE_LABEL] = cache.package_key()
+        labels |= format_labels(self.usage.granted_format)
         if self.usage.autocasts:
             labels[AUTOCAST_LABEL] = 1
         if self._budget is not None:

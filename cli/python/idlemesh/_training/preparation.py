@@ -69,6 +69,8 @@ class Preparation:
         self._carried: Mapping[str, Callable[[], Elements] | StateFile] | None = None
         self.resumed_job = checkpoint.job if checkpoint else ""
         self.autocasts = checkpoint is None or checkpoint.header.autocasts
+        self.granted_format = checkpoint.granted_format if checkpoint else None
+        """The format of the large products in the run's earlier jobs."""
         self._saved: Header  # This is the header of the job that was saved last.
         # The first use of tracing sets these fields.
         self.schedule: Schedule

@@ -69,7 +69,7 @@ class Stream:
                 job = self._fill()
             with self._tracing():
                 self.preparation.save(job)
-            quoted = replace(self._extrapolate(quote_job(self._loop, job)), timeout=self._limits.timeout)
+            quoted = replace(self._extrapolate(quote_job(self.preparation, job)), timeout=self._limits.timeout)
             warn_of_quote(quoted, (self._loop.length or self._schedule.trained) - self._skipped)
             if not self._loop.dry_run:
                 self.run = self._submit(job, "", 0, 0)

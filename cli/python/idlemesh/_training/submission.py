@@ -13,7 +13,7 @@ from .._client.jobs import Quote, quote, submit
 from .._client.parts import RESUMES_LABEL
 from .._client.warm_up import compiling_runner, tiny_model
 from .._format.contract import CODE_STORAGE_QUOTA
-from .._format.precision import runner_arguments
+from .._format.precision import FORMAT_LABEL, format_labels, runner_arguments
 from .epochs import Loop
 from .job_files import TrainingJob
 from .preparation import Preparation
@@ -45,7 +45,7 @@ def written(preparation: Preparation, limits: Quote) -> Iterator[Prepared]:
                 preparation.fill(job)
                 preparation.complete(job)
                 preparation.save(job)
-            quoting = background.submit(quote_job, preparation.loop, job)
+            quoting = background.submit(quote_job, preparation, job)
             preparation.schedule.steps.traces.audit()
         quoted = replace(quoting.result(), timeout=limits.timeout)
         warn_of_quote(quoted, preparation.schedule.trained - skipped)
@@ -61,16 +61,21 @@ def submit_job(preparation: Preparation, job: TrainingJob, labels: Mapping[str, 
     loop = preparation.loop
     resumes = {RESUMES_LABEL: preparation.resumed_job} if preparation.resumed_job else {}
     overrides["label"] = {**labels, **labels_of(loop.options), **job.labels, **resumes}
+    overrides["label"] |= format_labels(preparation.granted_format)
     with job.locations.explaining():
         submitted = submit(job.model, job.arguments, inputs=job.inputs, **_options(loop, overrides))
+    if loop.stream and not preparation.granted_format:  # The stream's later jobs need it.
+        preparation.granted_format = (submitted.status().get("labels") or {}).get(FORMAT_LABEL)
     preparation.locations.clear()
     preparation.locations.update(job.locations)
     return submitted.id
 
 
-def quote_job(loop: Loop, job: TrainingJob) -> Quote:
+def quote_job(preparation: Preparation, job: TrainingJob) -> Quote:
     """Quotes a job that has been saved. The quote meters it on this machine, which no time limit may cut short."""
-    options = _options(loop, {"timeout": None})
+    loop = preparation.loop
+    labels = labels_of(loop.options) | format_labels(preparation.granted_format)
+    options = _options(loop, {"timeout": None, "label": labels})
     with job.locations.explaining():
         quoted = quote(job.model, job.arguments, inputs=job.inputs, **options)
     if not loop.stream:
