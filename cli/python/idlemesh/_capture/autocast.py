@@ -1,7 +1,8 @@
 """Follows which calls a program has asked to compute in 16 bits.
 
 PyTorch's own autocast never converts a tensor on the mesh. Instead, the runner rounds the operands of those calls'
-matrix products. A gradient has the precision of its forward call, which is found by the sequence number of its node.
+matrix products, and autocast_rules.py raises the precision of others. A gradient has the precision of its forward
+call, which is found by the sequence number of its node.
 """
 
 import bisect
@@ -9,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 import torch
 import torch.utils.checkpoint
@@ -18,26 +19,23 @@ from .._base.patching import SharedPatch, wrap
 
 _MAX_CHANGES = 100_000  # The gradients of forward calls from before so many changes compute in float32.
 
-AUTOCAST_MODULES = WeakSet[torch.nn.Module]()
-"""The modules that a trainer would have wrapped in autocast."""
+AUTOCAST_MODULES = WeakKeyDictionary[torch.nn.Module, torch.dtype]()
+"""The modules that a trainer would have wrapped in autocast, with its type."""
 
 
 class _Scopes(threading.local):
     def __init__(self) -> None:
         self.open = [False]
-        self.on_gpu = [False]
         # From each of these sequence numbers on, autograd's nodes alternately have and lack 16 bits.
         self.changes: list[int] = []
 
-    def push(self, asks: bool, on_gpu: bool | None = None) -> None:
+    def push(self, asks: bool) -> None:
         self.open.append(asks)
-        self.on_gpu.append(self.on_gpu[-1] if on_gpu is None else on_gpu)
         self._note_change()
 
     def pop(self) -> None:
         if len(self.open) > 1:  # The scope may have begun before anything followed it.
             self.open.pop()
-            self.on_gpu.pop()
             self._note_change()
 
     def _note_change(self) -> None:
@@ -60,8 +58,36 @@ def asks_for_half(is_backward: bool) -> bool:
 
 
 @contextmanager
-def asking_for_half(asks: bool = True) -> Iterator[None]:
-    """Has the effect that autocast has on the mesh."""
+def autocast_state(device_type: str, enabled: bool, dtype: torch.dtype) -> Iterator[None]:
+    """Sets the state of PyTorch's autocast for a type of device, which this machine need not have."""
+    before = _swap_state(device_type, enabled, dtype)
+    try:
+        yield
+    finally:
+        _swap_state(device_type, *before)
+
+
+def _swap_state(device_type: str, enabled: bool, dtype: torch.dtype) -> tuple[bool, torch.dtype]:
+    before = torch.is_autocast_enabled(device_type), torch.get_autocast_dtype(device_type)
+    torch.set_autocast_enabled(device_type, enabled)
+    torch.set_autocast_dtype(device_type, dtype)
+    return before
+
+
+def half_type(precision: object) -> torch.dtype:
+    """Returns the type of a trainer's 16-bit precision, such as "fp16" or "bf16-mixed"."""
+    return torch.bfloat16 if "bf16" in str(precision) else torch.float16
+
+
+@contextmanager
+def asking_for_half(dtype: torch.dtype, asks: bool = True) -> Iterator[None]:
+    """Has the effect that the GPU's autocast has on the mesh."""
+    with autocast_state("cuda", asks, dtype), autocast_state("cpu", asks, dtype), _scope(asks):
+        yield
+
+
+@contextmanager
+def _scope(asks: bool) -> Iterator[None]:
     _SCOPES.push(asks)
     try:
         yield
@@ -73,13 +99,8 @@ def asking_for_half(asks: bool = True) -> Iterator[None]:
 def following_autocast() -> Iterator[None]:
     """Follows the contexts of autocast, beginning with one that is open already. Their device does not matter."""
     is_open = _SCOPES.open[-1] or torch.is_autocast_enabled("cpu") or torch.is_autocast_enabled("cuda")
-    with _PATCH.applied(), asking_for_half(is_open):
+    with _PATCH.applied(), _scope(is_open):
         yield
-
-
-def is_within_gpu_autocast() -> bool:
-    """Reports whether PyTorch would say so on a machine with a GPU."""
-    return _SCOPES.on_gpu[-1]
 
 
 def _create(
@@ -92,22 +113,27 @@ def _create(
     cache_enabled: bool | None = None,
     asks: bool | None = None,
 ) -> None:
-    """Notes what a context asks for. That of a GPU stays off, so that PyTorch does not warn of a missing one."""
+    """Notes what a context asks for. That of a GPU is created disabled, so that PyTorch does not look for one."""
     create(context, device_type, dtype, enabled and device_type == "cpu", cache_enabled)
     if asks is None:
         asks = bool(enabled) and dtype is not torch.float32
     context._asks_for_half = asks
-    context._on_gpu = bool(enabled) if device_type == "cuda" else None
+    if device_type == "cuda":
+        context._enabled = bool(enabled)
 
 
 def _enter(enter: Callable[[Any], Any], context: Any) -> Any:
-    _SCOPES.push(getattr(context, "_asks_for_half", context._enabled), getattr(context, "_on_gpu", None))
+    _SCOPES.push(getattr(context, "_asks_for_half", context._enabled))
+    if context.device == "cuda":  # Libraries ask about the type of a tensor's device, which to them is the CPU's.
+        context._cpu_state = _swap_state("cpu", context._enabled, context.fast_dtype)
     return enter(context)
 
 
-def _leave(leave: Callable[..., Any], /, *args: Any) -> Any:
+def _leave(leave: Callable[..., Any], context: Any, /, *args: Any) -> Any:
     _SCOPES.pop()
-    return leave(*args)
+    if "_cpu_state" in vars(context):
+        _swap_state("cpu", *vars(context).pop("_cpu_state"))
+    return leave(context, *args)
 
 
 def _recomputation_settings(settings: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -115,10 +141,16 @@ def _recomputation_settings(settings: Callable[..., Any], /, *args: Any, **kwarg
     return tuple(of_device and of_device | {"asks": _SCOPES.open[-1]} for of_device in settings(*args, **kwargs))
 
 
+def _cast_inputs(cast: Callable[..., Any], value: Any, _: str, dtype: torch.dtype) -> Any:
+    """Lets custom_fwd convert the mesh's tensors, whose device has the CPU's type."""
+    return cast(value, "cpu", dtype)
+
+
 def _patch(undo: ExitStack) -> None:
     wrap(torch.autocast, "__init__", _create, undo)
     wrap(torch.autocast, "__enter__", _enter, undo)
     wrap(torch.autocast, "__exit__", _leave, undo)
+    wrap(torch.amp.autocast_mode, "_cast", _cast_inputs, undo)
     wrap(torch.utils.checkpoint, "_get_autocast_kwargs", _recomputation_settings, undo)
 
 

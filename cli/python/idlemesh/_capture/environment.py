@@ -7,7 +7,7 @@ import functools
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from types import FunctionType
 from typing import Any
 
@@ -21,6 +21,7 @@ from .._ops.aten import DATA_DEPENDENT, tensors_in
 from .._ops.attention import attention
 from .._ops.checks import one_hot
 from .._ops.cross_entropy import cross_entropy
+from .autocast_rules import with_autocast_types
 from .masked import Selections, call_lazily, is_selection, realized
 from .placeholder import is_number, refuse
 from .recorder import Recorder
@@ -71,12 +72,12 @@ def on_cpu(device: Any) -> Any:
 
 
 class OnCPU(TorchFunctionMode):
-    """Keeps every tensor on the CPU, and turns autocast off, because the mesh stores its results in float32."""
+    """Keeps every tensor on the CPU, and lets autocast only raise precision, as it does on the mesh."""
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if func in TRANSPARENT:
-            with self:
+            with self, nullcontext() if func is F.multi_head_attention_forward else torch._C._DisableAutocast():
                 return without_dispatch(func)(*args, **kwargs)
         if func in (Tensor.cuda, Tensor.pin_memory):
             return args[0]
@@ -84,7 +85,10 @@ class OnCPU(TorchFunctionMode):
             args = [args[0], on_cpu(args[1]), *args[2:]]
         if "device" in kwargs:
             kwargs = {**kwargs, "device": on_cpu(kwargs["device"])}
+        is_autocast = torch._C._is_any_autocast_enabled()
         with torch._C._DisableAutocast():
+            if is_autocast:
+                args, kwargs = with_autocast_types(func, args, kwargs, lambda x: self.call(Tensor.float, [x], {}))
             return self.call(func, args, kwargs)
 
     def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:

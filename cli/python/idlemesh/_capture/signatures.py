@@ -90,7 +90,7 @@ class CallEncoder:
         """Returns a call's key, its tensors and its lifted numbers, of which there are none unless lifts is set."""
         # Activation checkpointing repeats forward calls within a backward pass, and enables gradients for those.
         is_backward = _backward_pass() != -1 and not torch.is_grad_enabled()
-        # Autocast is turned off on the mesh, but its contexts still count their depth.
+        # Autocast is turned off within a call, but its contexts still count their depth.
         _enter_autocast()
         is_in_autocast = _leave_autocast() > 0
         context = _MIXED | _HALF if asks_for_half(is_backward) else _MIXED * (is_backward or is_in_autocast)

@@ -21,6 +21,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from .._base import cache
 from .._base.errors import Unsupported, warn
 from .._base.tree import Array
+from .._capture.autocast import following_autocast
 from .._capture.drawing import call_drawing_from, generator_from
 from .._capture.environment import OnCPU
 from .._capture.function import Batch, Function, Tracer
@@ -251,7 +252,8 @@ class Comparison:
         seconds = _SECONDS * _SHRUNK_FACTOR if self.is_shrunk else _SECONDS
         try:
             with _undone(changeable):
-                with PADDING.applied(), OnCPU(), SameValues(self.recording.draws, self._stand_ins, seconds):
+                same_values = SameValues(self.recording.draws, self._stand_ins, seconds)
+                with PADDING.applied(), following_autocast(), OnCPU(), same_values:
                     results = self.function(self.batch.structure.fill(inputs))
                 results = {name: self._stand_ins.get(id(x), x) for name, x in results.items()}
                 outcome = {name: x.detach().clone() for name, x in results.items() if name in self.recording.results}

@@ -8,6 +8,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
+from .._capture.autocast_rules import with_autocast_types
 from .._capture.environment import REPLACEMENTS, TRANSPARENT, without_dispatch
 from .._capture.scalars import LARGEST_EXACT_INTEGER
 from .._ops.aten import aten, tensors_in
@@ -99,10 +100,20 @@ class Functions(TorchFunctionMode):
         self._handlers |= without_reads(lambda func: self._handlers.get(func, self._moves.call))
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        if torch._C._is_any_autocast_enabled() and self._handlers:
+            return self._within_autocast(func, args, kwargs or {})
         handler = self._handlers.get(func)
         if handler is not None:
             return handler(func, args, kwargs or {})
         return self._moves.call(func, args, kwargs) if kwargs else func(*args)
+
+    def _within_autocast(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Applies the mesh's rules in place of PyTorch's, which would round the operands of a product."""
+        if func is F.multi_head_attention_forward:
+            return self._within_mode(func, args, kwargs)
+        with torch._C._DisableAutocast():
+            args, kwargs = with_autocast_types(func, args, kwargs)
+            return self.__torch_function__(func, (), args, kwargs)
 
     def run_within(self, function: Callable[..., Any], *args: Any) -> Any:
         """Runs the body of a new thread within this mode, because PyTorch keeps its modes for each thread."""

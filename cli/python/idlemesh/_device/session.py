@@ -15,8 +15,8 @@ import torch.utils._device
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from .._base.errors import Error
-from .._base.patching import assign, wrap
-from .._capture.autocast import AUTOCAST_MODULES, asking_for_half, following_autocast, is_within_gpu_autocast
+from .._base.patching import wrap
+from .._capture.autocast import AUTOCAST_MODULES, asking_for_half, following_autocast
 from .._capture.state import before_tracing
 from .._client.jobs import Quote
 from .._format.precision import Precision
@@ -131,9 +131,7 @@ class Session:
         patch(torch.utils._device.DeviceContext, "__torch_function__", functools.partial(_with_default, functions))
         loading.keep_devices(self._undo)
         patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
-        patch(torch.autocast, "__init__", lambda create, context, *_, **__: create(context, "cpu", None, False))
         self._undo.enter_context(following_autocast())
-        assign(PADDING, "is_autocast_enabled", is_within_gpu_autocast, self._undo)
         self._undo.enter_context(PADDING.applied())
         patch(torch.inference_mode, "__enter__", _enter_without_gradients)
         patch(torch.inference_mode, "__exit__", lambda _, mode, *error: mode._plain.__exit__(*error))
@@ -210,7 +208,7 @@ class Session:
         """Calls a module. An outermost call may first move it to the device, and counts as a model call there."""
         dispatcher = self._dispatcher
         if module in AUTOCAST_MODULES:
-            call = asking_for_half()(call)
+            call = asking_for_half(AUTOCAST_MODULES[module])(call)
         if dispatcher.step.model_depth:
             return call(module, *args, **kwargs)
         if id(module) not in self._placement.modules:

@@ -33,17 +33,19 @@ def show_device(kind: Any, choose: Callable[[Any, Any], Any] = lambda _, device:
     kind.device = property(device, original.fset, doc=original.__doc__)
 
 
-def autocast_in(accelerator: Any) -> None:
+def autocast_in(accelerator: Any, precision: str) -> None:
     """Makes an accelerator without mixed precision ask for 16 bits wherever one with it would use autocast."""
-    from .._capture.autocast import AUTOCAST_MODULES, asking_for_half
+    from .._capture.autocast import AUTOCAST_MODULES, asking_for_half, half_type
+
+    dtype = half_type(precision)
 
     def prepare(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         model = original(*args, **kwargs)
-        AUTOCAST_MODULES.add(model)
+        AUTOCAST_MODULES[model] = dtype
         return model
 
     def autocast(_: Any, autocast_handler: Any = None) -> Any:
-        return asking_for_half(autocast_handler is None or autocast_handler.enabled)
+        return asking_for_half(dtype, autocast_handler is None or autocast_handler.enabled)
 
     wrap(accelerator, "prepare_model", prepare)
     wrap(accelerator, "autocast", autocast)
@@ -53,8 +55,9 @@ def patch_accelerate(module: Any) -> None:
     def initialize(original: Callable[..., None], accelerator: Any, /, *args: Any, **kwargs: Any) -> None:
         given = inspect.signature(original).bind(accelerator, *args, **kwargs).arguments.get("mixed_precision")
         overriding(mixed_precision="no")(original, accelerator, *args, **kwargs)
-        if "16" in str(given or os.environ.get("ACCELERATE_MIXED_PRECISION")):
-            autocast_in(accelerator)
+        precision = str(given or os.environ.get("ACCELERATE_MIXED_PRECISION"))
+        if "16" in precision:
+            autocast_in(accelerator, precision)
 
     wrap(module.Accelerator, "__init__", initialize)
     module.PartialState.default_device = property(lambda _: gpu())

@@ -37,10 +37,10 @@ def patch_fabric(module: Any) -> None:
 
 def _keep_16_bits(plugin: Any, precision: Any) -> None:
     """Makes a plugin for float32 ask for 16 bits in its forward passes, if the script's precision has them."""
-    from .._capture.autocast import asking_for_half
+    from .._capture.autocast import asking_for_half, half_type
 
     if "16" in str(precision):
-        wrap(plugin, "forward_context", lambda _: asking_for_half())
+        wrap(plugin, "forward_context", lambda _: asking_for_half(half_type(precision)))
 
 
 def _choose_device(strategy: Any, arguments: dict[str, Any]) -> None:

@@ -80,7 +80,7 @@ def _adapt_arguments(driver: Driver, arguments: Any) -> None:
         if getattr(arguments, name, None):
             raise Unsupported(f"the mesh cannot honour {name}: leave it out")
     if arguments.bf16 or arguments.fp16:
-        arguments._asks_for_half = True
+        arguments._half_precision = "bf16" if arguments.bf16 else "fp16"
     for name in _FOR_LOCAL_GPU:
         value = getattr(arguments, name, None)
         if value:
@@ -121,5 +121,5 @@ def _replace_mixed_precision(trainer: Any) -> None:
     accelerator.native_amp = False
     accelerator.scaler = None
     accelerator.state._mixed_precision = "no"
-    if getattr(trainer.args, "_asks_for_half", False):
-        autocast_in(accelerator)
+    if hasattr(trainer.args, "_half_precision"):
+        autocast_in(accelerator, trainer.args._half_precision)

@@ -7,8 +7,7 @@ The result of each recorded call is rounded, as in PyTorch. These values are not
 - a value that stays within autocast or the backward pass, unless a cast has made it and a call reads it in another
   type.
 
-Such a cast keeps the range of float32. PyTorch avoids overflow and underflow there with autocast's float32 operators
-and a scaled loss, and the mesh has neither.
+Such a cast keeps the range of float32. A gradient therefore does not underflow there, even without a scaled loss.
 """
 
 import math

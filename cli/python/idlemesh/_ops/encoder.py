@@ -3,7 +3,6 @@
 That path skips the padded positions of an evaluation, and returns zeros for them. The ordinary path computes them.
 """
 
-import functools
 from collections.abc import Callable
 from typing import Any
 
@@ -13,20 +12,7 @@ from torch import Tensor, nn
 from .._base.patching import SharedPatch, wrap
 
 
-class _Patch(SharedPatch):
-    """Keeps the patch for as long as any thread needs it. It changes no result of a thread without a mode."""
-
-    def __init__(self) -> None:
-        super().__init__(lambda undo: wrap(nn.TransformerEncoder, "forward", functools.partial(_forward, self), undo))
-        self.is_autocast_enabled: Callable[[], bool] = torch.is_autocast_enabled
-        """Tells whether the caller is within the GPU's autocast, which rules the fast path out."""
-
-
-PADDING = _Patch()
-
-
 def _forward(
-    patch: _Patch,
     forward: Callable[..., Any],
     /,
     encoder: Any,
@@ -35,7 +21,7 @@ def _forward(
     src_key_padding_mask: Tensor | None = None,
     is_causal: bool | None = None,
 ) -> Any:
-    is_ruled_out = mask is not None or patch.is_autocast_enabled() or not torch._C._is_torch_function_mode_enabled()
+    is_ruled_out = mask is not None or torch.is_autocast_enabled() or not torch._C._is_torch_function_mode_enabled()
     if src_key_padding_mask is None or is_ruled_out or not _has_fast_path(encoder, src):
         return forward(encoder, src, mask, src_key_padding_mask, is_causal)
     layers = object.__new__(type(encoder))
@@ -53,3 +39,7 @@ def _has_fast_path(encoder: Any, src: Tensor) -> bool:
     first = encoder.layers[0]
     has_gradients = torch.is_grad_enabled() and any(x.requires_grad for x in (src, *first.parameters()))
     return not first.training and src.dim() == 3 and not src.is_nested and not has_gradients
+
+
+PADDING = SharedPatch(lambda undo: wrap(nn.TransformerEncoder, "forward", _forward, undo))
+"""The patch, which stays for as long as any thread needs it. It changes no result of a thread without a mode."""

@@ -1,0 +1,90 @@
+"""Tests that autocast keeps PyTorch's rules about types. test_half.py has the precision of its products."""
+
+import idlemesh
+import torch
+import torch.nn.functional as F
+from devices import on_mesh
+from launching import run_on_mesh
+from torch import nn
+
+# Importing PyTorch's lists changes its global flags, so they get a process of their own.
+OPERATORS = """
+import json, torch
+from torch.testing._internal.autocast_test_lists import AutocastTestLists
+from torch.utils._pytree import tree_leaves, tree_map_only
+
+torch.nn.Linear(1, 1).cuda()(torch.ones(1).cuda())
+modules = {"torch": torch, "methods": torch.Tensor, "nn": torch._C._nn, "linalg": torch._C._linalg}
+faults, count = [], 0
+for group, cases in vars(AutocastTestLists("cpu")).items():
+    for name, args, *rest in cases if group != "banned" else ():
+        if "cudnn" in name:
+            continue
+        kwargs = rest[0] if rest and isinstance(rest[0], dict) else {}
+        args = ("bk,bq->qk", *rest[0]) if name == "einsum" else args  # The list's equation does not fit its operands.
+        for narrows_first in {False, group.endswith("fp16")}:
+            moved = list(tree_map_only(torch.Tensor, torch.Tensor.cuda, args))
+            if narrows_first and isinstance(moved[0], torch.Tensor):
+                moved[0] = moved[0].half()
+            count += 1
+            try:
+                with torch.autocast("cuda", torch.float16):
+                    result = getattr(modules[group.partition("_")[0]], name)(*moved, **kwargs)
+            except Exception as error:
+                faults.append(f"{name}: {error}")
+                continue
+            dtypes = {x.dtype for x in tree_leaves(result) if isinstance(x, torch.Tensor)}
+            if dtypes - {torch.float32, torch.bool} and not group.endswith("fp16"):
+                faults.append(f"{name}: {dtypes}")
+json.dump([faults, count], open("result.json", "w"))
+"""
+
+
+def test_operators_of_pytorchs_own_tests_accept_their_inputs_and_give_float32(tmp_path):
+    outcome = run_on_mesh(tmp_path, OPERATORS)
+    assert outcome.code == 0, outcome.stderr
+    faults, count = outcome.result
+    assert not faults, "\n".join(faults)
+    assert count > 100
+
+
+class Exponential(torch.autograd.Function):
+    @staticmethod
+    @torch.amp.custom_fwd(device_type="cuda", cast_inputs=torch.float32)
+    def forward(context, x):
+        return x.exp()
+
+
+class Mixed(nn.Module):
+    def __init__(self, device):
+        super().__init__()
+        self.device = device
+        self.layer, self.convolution, self.lstm = nn.Linear(4, 4).half(), nn.Conv1d(4, 2, 1), nn.LSTM(4, 2)
+
+    def forward(self, x):
+        with torch.autocast(self.device, torch.float16):
+            assert torch.is_autocast_enabled(self.device) and torch.get_autocast_dtype(self.device) is torch.float16
+            y = self.layer(x.half())
+            results = [self.convolution(y[None]), self.lstm(y)[0], y @ x, y.softmax(1), F.mse_loss(y, y + 400)]
+            if self.device == "cuda":
+                results.append(Exponential.apply(y + 14))
+        assert not torch.is_autocast_enabled(self.device)
+        return y, results
+
+
+def assert_follows_the_rules(y, results):
+    assert y.dtype is torch.float16
+    assert all(x.dtype is torch.float32 and x.isfinite().all() for x in results)
+
+
+@torch.no_grad()
+def test_traced_function_follows_the_rules():
+    for device in ("cpu", "cuda"):
+        assert_follows_the_rules(*next(iter(idlemesh.map(Mixed(device).eval(), [torch.randn(4, 4)]))))
+
+
+@torch.no_grad()
+def test_script_follows_the_rules():
+    with on_mesh():
+        for device in ("cpu", "cuda"):
+            assert_follows_the_rules(*Mixed(device).cuda()(torch.randn(4, 4).cuda()))
