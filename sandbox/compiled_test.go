@@ -65,6 +65,7 @@ func TestCompiledOnce(t *testing.T) {
 }
 
 func TestModulesThatDifferOnlyInDataShareMachineCode(t *testing.T) {
+	t.Setenv(sharedcode.Variable, "")
 	dir := t.TempDir()
 	p := sandbox.NewPool(sandbox.Config{Dir: dir})
 	var files []fs.FileInfo
