@@ -102,10 +102,7 @@ func (c *Client) Fetch(ctx context.Context, b record.Blob, progress func(int64))
 	if b.Size == 0 {
 		return nil
 	}
-	err := resume(ctx, progress, func(progress func(int64)) error {
-		return c.fetch(ctx, b.Ref, int64(b.Size), progress)
-	})
-	if err != nil {
+	if err := c.fetch(ctx, b.Ref, int64(b.Size), progress); err != nil {
 		return c.blobError("read blob", err)
 	}
 	return nil
@@ -129,8 +126,10 @@ func (c *Client) FetchAll(ctx context.Context, blobs []record.Blob, progress fun
 func (c *Client) Cache() *blob.Store { return c.blobs }
 
 func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64)) error {
-	return c.fromAnyGateway(ctx, func(ctx context.Context, id record.NodeID) error {
-		return c.blobs.Fetch(ctx, ref, size, progress, id)
+	return resume(ctx, progress, func(progress func(int64)) error {
+		return c.fromAnyGateway(ctx, func(ctx context.Context, id record.NodeID) error {
+			return c.blobs.Fetch(ctx, ref, size, progress, id)
+		})
 	})
 }
 

@@ -4,22 +4,24 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"time"
 
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/transport"
+	"idlemesh/mesh/wire"
 )
 
-// reconnectTimeout is how long an interrupted transfer waits for the network or the gateway to recover.
-const reconnectTimeout = 3 * time.Minute
+// MaxOutage is how long a transfer or a wait allows the network or the gateway to recover. It covers an outage of three
+// minutes, and the time to notice its end.
+const MaxOutage = 3*time.Minute + 15*time.Second
 
 // resume retries a resumable transfer after connection errors. It gives up once the transfer has made no progress for
-// reconnectTimeout. The progress callback may be nil.
+// MaxOutage. Before the first byte, it retries only if the other side has not answered. The progress callback may be
+// nil.
 func resume(ctx context.Context, progress func(int64), transfer func(progress func(int64)) error) error {
-	var (
-		furthest     int64
-		lastProgress time.Time
-	)
+	var furthest int64
+	lastProgress := time.Now()
 	for {
 		err := transfer(func(n int64) {
 			if n > furthest {
@@ -29,7 +31,10 @@ func resume(ctx context.Context, progress func(int64), transfer func(progress fu
 				progress(n)
 			}
 		})
-		if err == nil || !isConnectionError(err) || time.Since(lastProgress) > reconnectTimeout {
+		if err == nil || !isConnectionError(err) || time.Since(lastProgress) > MaxOutage {
+			return err
+		}
+		if furthest == 0 && !isUnanswered(err) {
 			return err
 		}
 		select {
@@ -38,6 +43,12 @@ func resume(ctx context.Context, progress func(int64), transfer func(progress fu
 		case <-time.After(time.Second):
 		}
 	}
+}
+
+// isUnanswered reports whether a transfer failed because its peer was away.
+func isUnanswered(err error) bool {
+	_, isNetwork := errors.AsType[net.Error](err)
+	return isNetwork || errors.Is(err, net.ErrClosed) || errors.Is(err, transport.ErrNoPath) || wire.IsUnreachable(err)
 }
 
 // isConnectionError reports whether a transfer failed because of its connection, rather than a refusal or a file

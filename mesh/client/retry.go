@@ -19,7 +19,12 @@ const (
 // Retry calls f until it returns something other than [wire.Unavailable], for up to 12 seconds. It returns the last
 // error of f, which must be idempotent. It waits as long as an overloaded gateway asks, or returns at once if that is
 // longer than the time that is left.
-func Retry(ctx context.Context, f func() error) error {
+func Retry(ctx context.Context, f func() error) error { return retryFor(ctx, retryWindow, f) }
+
+// Outlast is like Retry, but tries for [MaxOutage]. It suits calls about work that has been paid for.
+func Outlast(ctx context.Context, f func() error) error { return retryFor(ctx, MaxOutage, f) }
+
+func retryFor(ctx context.Context, window time.Duration, f func() error) error {
 	var last error
 	// The library's own error is dropped, because callers branch on that of f.
 	_, _ = backoff.Retry(ctx, func() (none struct{}, _ error) {
@@ -28,7 +33,7 @@ func Retry(ctx context.Context, f func() error) error {
 		}
 		wait, _ := wire.RetryAfter(last)
 		return none, backoff.RetryAfter(max(wait, retryInterval), last)
-	}, backoff.WithMaxElapsedTime(retryWindow))
+	}, backoff.WithMaxElapsedTime(window))
 	return last
 }
 

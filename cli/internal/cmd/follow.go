@@ -19,9 +19,6 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// watchTimeout is how long to keep watching a job while its gateway sends no events.
-const watchTimeout = time.Minute
-
 // rewatchDelay is the pause before a broken watch is repeated, for example at another gateway.
 const rewatchDelay = 250 * time.Millisecond
 
@@ -127,7 +124,7 @@ func (f *follower) say(label, text string) {
 }
 
 // watch handles events until the job has ended. It reconnects if the gateway is unavailable for less than
-// watchTimeout.
+// client.MaxOutage.
 func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref) error {
 	f.job = job
 	f.inTeam = cl.IsTeam()
@@ -153,9 +150,9 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 		case received:
 			last = time.Now()
 		}
-		if time.Since(last) > watchTimeout {
+		if time.Since(last) > client.MaxOutage {
 			return &term.Refusal{Status: 1,
-				Text: fmt.Sprintf("%s: no response from the gateway for %v: %v", job.JobID(), watchTimeout, err),
+				Text: fmt.Sprintf("%s: no response from the gateway for %v: %v", job.JobID(), client.MaxOutage, err),
 				Next: "meshctl job wait " + job.JobID()}
 		}
 		select {

@@ -50,7 +50,7 @@ type taskOutcome struct {
 // gather collects a job's results and verifies that the ledger includes each receipt. Receipt signatures are verified
 // on decoding, and blob hashes on reading.
 func gather(ctx context.Context, cl *client.Client, job record.Ref, end wire.JobEvent) (o outcome, err error) {
-	err = client.Retry(ctx, func() error {
+	err = client.Outlast(ctx, func() error {
 		o, err = gatherOnce(ctx, cl, job, end)
 		return err
 	})

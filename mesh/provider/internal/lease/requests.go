@@ -137,15 +137,19 @@ func (s *Server) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest) (
 	case <-ctx.Done():
 		return wire.ServiceReply{}, ctx.Err()
 	}
+	var rep wire.ServiceReply
 	select {
-	case b := <-answer.data:
-		rep := wire.ServiceReply{Data: b}
-		var err error
-		rep.Delivery, err = answer.Sign(q.Signed)
-		return rep, err
+	case rep.Data = <-answer.data:
 	case <-l.finish:
-		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
+		select { // The service may have answered just before its exit.
+		case rep.Data = <-answer.data:
+		default:
+			return rep, wire.Refuse(wire.NotFound, "call: the service has ended")
+		}
 	case <-ctx.Done():
-		return wire.ServiceReply{}, ctx.Err()
+		return rep, ctx.Err()
 	}
+	var err error
+	rep.Delivery, err = answer.Sign(q.Signed)
+	return rep, err
 }
