@@ -60,7 +60,9 @@ func joinName(c *cli.Context, where string) (string, error) {
 }
 
 // join joins a mesh from the home in use, or from the profile that was in that mesh before.
-func join(c *cli.Context, where string) (u localnode.User, err error) {
+func join(
+	c *cli.Context, where string, how func(localnode.User, context.Context, string) error,
+) (u localnode.User, err error) {
 	if u.Name, err = joinName(c, where); err != nil {
 		return u, err
 	}
@@ -69,7 +71,7 @@ func join(c *cli.Context, where string) (u localnode.User, err error) {
 	}
 	if err == nil {
 		handover.Report(c.Context, "join", u.Name)
-		err = u.Join(c.Context, where)
+		err = how(u, c.Context, where)
 	}
 	return u, err
 }
@@ -80,7 +82,7 @@ func (t commands) meshJoin(c *cli.Context, args []string) error {
 		return err
 	}
 	where := strings.Join(args, "") // The shell splits an invitation that was wrapped in a mail.
-	u, err := join(c, where)
+	u, err := join(c, where, localnode.User.Join)
 	if err != nil {
 		return err
 	}

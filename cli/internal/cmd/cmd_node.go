@@ -49,7 +49,7 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node as a witness",
 				},
 				&cli.StringFlag{
-					Name: "join", EnvVars: []string{"IDLEMESH_JOIN"},
+					Name: "join", EnvVars: []string{localnode.JoinVariable},
 					Usage: "Join a mesh before starting, given an `INVITE` or ADDR#MESHID",
 				},
 				nameFlag(),
@@ -162,7 +162,7 @@ func (t commands) nodeRun(c *cli.Context) error {
 	defer stop()
 	u := localnode.User{Home: dir, Key: key}
 	if c.IsSet("join") {
-		if _, err := join(c, c.String("join")); err != nil {
+		if _, err := join(c, c.String("join"), localnode.User.JoinOnce); err != nil {
 			return err
 		}
 	}

@@ -255,7 +255,7 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 	}
 	u := localnode.User{Home: profile, Key: key, Name: name}
 	handover.Report(c.Context, "join first", u.Name)
-	return u.Join(c.Context, where)
+	return u.JoinOnce(c.Context, where)
 }
 
 func (t commands) install(c *cli.Context, s service.Service) error {

@@ -12,6 +12,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -301,8 +303,10 @@ func spawn(home string) (pid int, ended <-chan struct{}, err error) {
 		return 0, nil, fmt.Errorf("background node: %w", err)
 	}
 	defer log.Close()
+	// Only the user's own `node run` may join a mesh, and so share the machine.
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, JoinVariable+"=") })
 	cmd := &exec.Cmd{Path: exe, Args: []string{"meshctl", "--home", home, "node", "run", "--idle", IdleTime.String()},
-		Env: os.Environ(), Dir: home, Stdout: log, Stderr: log, SysProcAttr: detached()}
+		Env: env, Dir: home, Stdout: log, Stderr: log, SysProcAttr: detached()}
 	if err := cmd.Start(); err != nil {
 		return 0, nil, fmt.Errorf("background node: %w", err)
 	}

@@ -21,9 +21,26 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// usedInvitationFile names the last invitation with which the home has joined. A node that is restarted with the same
-// --join therefore needs no keeper.
+// JoinVariable is the environment variable that stands for `node run --join`.
+const JoinVariable = "IDLEMESH_JOIN"
+
+// usedInvitationFile names the last invitation with which the home has joined.
 func usedInvitationFile(home string) string { return filepath.Join(home, "invitation") }
+
+func (u User) hasUsed(v client.Invite) bool {
+	m, member, _ := JoinedMesh(u.Home) // Join reports a mesh file that cannot be read.
+	used, _ := os.ReadFile(usedInvitationFile(u.Home))
+	return member && m.Ref() == v.Mesh && string(used) == v.ID().String()
+}
+
+// JoinOnce is like Join, but trusts an earlier join with the same invitation. A node that is restarted with the same
+// --join therefore needs no keeper.
+func (u User) JoinOnce(ctx context.Context, where string) error {
+	if v, err := client.ParseInvite(where); err == nil && u.hasUsed(v) {
+		return nil
+	}
+	return u.Join(ctx, where)
+}
 
 // accept joins a mesh with an invitation. The home gets the mesh file only once the ledger has admitted it.
 func (u User) accept(ctx context.Context, v client.Invite) error {
@@ -34,7 +51,7 @@ func (u User) accept(ctx context.Context, v client.Invite) error {
 	if member && old.Ref() != v.Mesh {
 		return errOtherMesh(old)
 	}
-	if used, _ := os.ReadFile(usedInvitationFile(u.Home)); member && string(used) == v.ID().String() {
+	if u.hasUsed(v) && u.Joined(ctx, old, checkOwnAdmission) == nil { // The ledger may have lost the member since.
 		return nil
 	}
 	cfg := u.ClientConfig()
@@ -72,10 +89,12 @@ func (u User) checkMember(ctx context.Context, m SignedMesh, cfg client.Config) 
 			return nil
 		}
 	}
-	_, err := u.Through(ctx, m, cfg, func(ctx context.Context, cl *client.Client) error {
-		return cl.CheckAdmitted(ctx, cl.ID())
-	})
+	_, err := u.Through(ctx, m, cfg, checkOwnAdmission)
 	return err
+}
+
+func checkOwnAdmission(ctx context.Context, cl *client.Client) error {
+	return cl.CheckAdmitted(ctx, cl.ID())
 }
 
 // enrol uses an invitation, and introduces the new member. Every step can be repeated.
@@ -87,6 +106,9 @@ func (u User) enrol(ctx context.Context, cl *client.Client, v client.Invite) err
 		} else if ok && refusal.Code == wire.Denied {
 			return &term.Refusal{Status: 4, Text: "join: " + refusal.Text[strings.LastIndex(refusal.Text, ": ")+2:]}
 		}
+		return fmt.Errorf("join: %w", err)
+	}
+	if err := checkOwnAdmission(ctx, cl); err != nil { // A member that was removed can repeat its old entry.
 		return fmt.Errorf("join: %w", err)
 	}
 	return u.Introduce(ctx, cl, v.ID().String())
