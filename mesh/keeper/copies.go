@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -22,21 +23,26 @@ const (
 // copyList holds what a team's nodes have reported about their copies of the ledger.
 type copyList struct {
 	mu     sync.Mutex
-	byNode map[record.NodeID]wire.LedgerCopy
+	byNode map[record.NodeID]reportedCopy
 }
 
-func (l *copyList) put(c wire.LedgerCopy) {
+type reportedCopy struct {
+	wire.LedgerCopy
+	from string // the source address of the report
+}
+
+func (l *copyList) put(c reportedCopy) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.byNode[c.Report.Key.ID()] = c
 	if len(l.byNode) > maxCopies {
-		bySeen := func(a, b wire.LedgerCopy) int { return int(a.Seen - b.Seen) }
+		bySeen := func(a, b reportedCopy) int { return int(a.Seen - b.Seen) }
 		oldest := slices.MinFunc(slices.Collect(maps.Values(l.byNode)), bySeen)
 		delete(l.byNode, oldest.Report.Key.ID())
 	}
 }
 
-func (l *copyList) list(q wire.CopiesRequest) (all []wire.LedgerCopy) {
+func (l *copyList) list(q wire.CopiesRequest) (all []reportedCopy) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.byNode {
@@ -63,7 +69,11 @@ func (k *Keeper) copyHead(ctx context.Context, c wire.Caller, q wire.CopyRequest
 	if err != nil {
 		return rep, toWireError(err, wire.Internal)
 	}
-	k.copies.put(wire.LedgerCopy{Report: q, Seen: record.At(time.Now()), IsOperators: isOperators})
+	report := reportedCopy{LedgerCopy: wire.LedgerCopy{Report: q, Seen: record.At(time.Now()), IsOperators: isOperators}}
+	if from, isUDP := c.Addr.(*net.UDPAddr); isUDP {
+		report.from = from.String()
+	}
+	k.copies.put(report)
 
 	wait, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
@@ -80,7 +90,16 @@ func (k *Keeper) listCopies(
 	_ context.Context, _ wire.Caller, q wire.CopiesRequest, send func(wire.LedgerCopy) error,
 ) error {
 	for _, c := range k.copies.list(q) {
-		if err := send(c); err != nil {
+		if err := send(c.LedgerCopy); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (k *Keeper) listCopyHolders(_ context.Context, _ wire.Caller, _ wire.Ack, send func(wire.CopyHolder) error) error {
+	for _, c := range k.copies.list(wire.CopiesRequest{}) {
+		if err := send(wire.CopyHolder{Node: c.Report.Key.ID(), Addr: c.from, Seen: c.Seen}); err != nil {
 			return err
 		}
 	}

@@ -50,7 +50,7 @@ func New(l *ledger.Ledger, c Config) *Keeper {
 	q.current.Store(&first)
 	c.Quorum = q
 	k := &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(q, 0), quorum: q}
-	k.copies.byNode = map[record.NodeID]wire.LedgerCopy{}
+	k.copies.byNode = map[record.NodeID]reportedCopy{}
 	return k
 }
 
@@ -72,6 +72,7 @@ func (k *Keeper) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Archive, k.archive)
 	wire.Handle(m, wire.CopyHead, k.copyHead)
 	wire.HandleStream(m, wire.Copies, k.listCopies)
+	wire.HandleStream(m, wire.CopyHolders, k.listCopyHolders)
 }
 
 // Suspend makes the keeper refuse all appends and current reads from now on, because another node has its key.

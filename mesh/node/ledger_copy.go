@@ -30,6 +30,8 @@ const (
 
 // openCopy lets a team survive its keepers. Every other node copies the ledger.
 func (n *Node) openCopy() error {
+	wire.HandleStream(&n.mux, wire.DescribeCopy, n.describeCopy)
+	wire.HandleStream(&n.mux, wire.ReadCopy, n.readCopy)
 	switch {
 	case !n.mesh.Value.Params.Team:
 	case n.cfg.Keeper:
@@ -47,6 +49,7 @@ type copier struct {
 	keepers    *wire.Keepers
 	copy       *ledger.Copy // nil until it has been opened
 	successors map[record.NodeID][]string
+	listedAt   time.Time // when it last asked for the other holders
 }
 
 func (c *copier) dir() string { return filepath.Join(c.n.cfg.Dir, CopyDir) }
@@ -111,6 +114,12 @@ func (c *copier) catchUp(ctx context.Context) (err error) {
 	head, err := tree.Open(rep.Head.Note, c.n.view.Mesh())
 	if err != nil {
 		return err
+	}
+	_, isSuccessor := rep.Successors[c.n.ID()]
+	if isSuccessor || time.Since(c.listedAt) > holdersPoll {
+		if err := c.noteHolders(ctx); err != nil {
+			return err
+		}
 	}
 	return c.copy.Extend(head, func(yield func([]byte, error) bool) {
 		for leaf, err := range wire.AskStream(ctx, c.keepers, wire.Follow, wire.FollowRequest{From: q.Size}) {

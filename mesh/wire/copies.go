@@ -29,3 +29,16 @@ type LedgerCopy struct {
 	// IsOperators says that an operator owns the node.
 	IsOperators bool `cbor:"3,keyasint,omitempty"`
 }
+
+// A CopyHolder is a node that keeps a copy of the ledger, as a keeper has last seen it.
+type CopyHolder struct {
+	Node record.NodeID `cbor:"1,keyasint"`
+	Addr string        `cbor:"2,keyasint,omitempty"` // from which it has called
+	Seen record.Millis `cbor:"3,keyasint"`
+}
+
+// A CopyDescription is one of a node's replies about its copy. The first has the head, and each other one a holder.
+type CopyDescription struct {
+	Head   *HeadReply  `cbor:"1,keyasint,omitempty"`
+	Holder *CopyHolder `cbor:"2,keyasint,omitempty"`
+}

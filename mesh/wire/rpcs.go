@@ -296,6 +296,11 @@ var (
 	CopyHead = RPC[CopyRequest, CopyReply]{"copy-head", Anyone}
 	// Copies lists the nodes that have called CopyHead on a keeper since it started.
 	Copies = RPC[CopiesRequest, LedgerCopy]{"copies", Anyone}
+	// CopyHolders lists the same nodes with their addresses.
+	CopyHolders = RPC[Ack, CopyHolder]{"copy-holders", Anyone}
+	// DescribeCopy and ReadCopy work while the keepers are down. They are open to the team's operators.
+	DescribeCopy = RPC[Ack, CopyDescription]{"describe-copy", Anyone | Outsider}
+	ReadCopy     = RPC[Ack, Leaf]{"read-copy", Anyone | Outsider}
 	// OfferMembers gives a membership chain to a node that would not ask for it. The chain must verify.
 	OfferMembers = RPC[MembersReply, Ack]{"offer-members", Anyone | Outsider}
 )

@@ -3,7 +3,10 @@ package cmd
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -11,6 +14,8 @@ import (
 	"idlemesh/cli/internal/cmd/ledgercmd"
 	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/transport/address"
@@ -19,11 +24,13 @@ import (
 func (t commands) meshRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", ArgsUsage: "[DIR]", Before: requireTeam,
-		Usage: "Continue a team whose keepers are lost on this machine, from its node's copy of the ledger or from DIR",
+		Usage: "Continue a team whose keepers are lost on this machine, from the longest copy of its ledger",
 		Flags: []cli.Flag{&cli.StringFlag{
 			Name: "addr",
 			Usage: "Address `HOST[:PORT]` at which others reach this machine (default: its addresses, port " +
 				address.Port + ")",
+		}, &cli.BoolFlag{
+			Name: "force", Usage: "Restore even if machines that may have newer entries do not respond",
 		}},
 		Description: "meshctl mesh restore\nmeshctl mesh restore /mnt/backup/ledger-1 --addr gpu.example.org",
 		Action:      term.WithOperands(0, 1, t.meshRestore),
@@ -45,9 +52,6 @@ func (t commands) meshRestore(c *cli.Context, args []string) error {
 	if r.Home, r.Key, err = localnode.HomeAndKey(c); err != nil {
 		return err
 	}
-	if r.Mesh, err = t.lostMesh(c); err != nil {
-		return err
-	}
 	if r.Node, err = identity.Open(localnode.NodeKeyFile(r.Home)); err != nil {
 		return err
 	}
@@ -62,7 +66,31 @@ func (t commands) meshRestore(c *cli.Context, args []string) error {
 	}
 	if len(args) > 0 {
 		r.From = args[0]
+		if _, err := os.Stat(r.From); err != nil {
+			return &term.Refusal{Status: 5, Text: "mesh restore: " + err.Error(),
+				Next: "pass a backup, or the directory node/copy of a member's home"}
+		}
 	}
+	cl, err := dialMembers(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	t.Hint("wait", "asking the team's machines for their copies of the ledger")
+	holders := slices.Concat(node.ReadCopyHolders(filepath.Join(base, node.CopyDir)), node.ReadCopyHolders(r.From))
+	copies := cl.SurveyCopies(c.Context, holders)
+	if err := t.checkLost(c, cl); err != nil {
+		return err
+	}
+	r.Mesh = cl.Mesh()
+	if err := t.confirmUnasked(c, cl, r.Node.ID(), copies); err != nil {
+		return err
+	}
+	discard, err := t.ledger().TakeLongestCopy(c.Context, cl, &r, copies)
+	if err != nil {
+		return err
+	}
+	defer discard()
 	if err := localnode.AddressBook(r.Home).Tell(r.Node.ID(), addrs); err != nil {
 		return err
 	}
@@ -85,14 +113,9 @@ func (t commands) meshRestore(c *cli.Context, args []string) error {
 // keeperPatience is how long a team's keepers have to show that they are not lost.
 const keeperPatience = 8 * time.Second
 
-// lostMesh returns the home's team, if its ledger is down and the home's key may restore it. Restoring a team that
-// works would split it in two.
-func (t commands) lostMesh(c *cli.Context) (m localnode.SignedMesh, _ error) {
-	cl, err := dialMembers(c)
-	if err != nil {
-		return m, err
-	}
-	defer cl.Close()
+// checkLost returns an error unless the team's ledger is down and the client's key may restore it. Restoring a team
+// that works would split it in two.
+func (t commands) checkLost(c *cli.Context, cl *client.Client) error {
 	t.Hint("wait", "making sure that the team's ledger is down")
 	ctx, cancel := context.WithTimeout(c.Context, keeperPatience)
 	defer cancel()
@@ -100,13 +123,33 @@ func (t commands) lostMesh(c *cli.Context) (m localnode.SignedMesh, _ error) {
 	defer stop()
 	_ = cl.Connect(connecting) // This finds a team that another operator has restored.
 	_, errHead := cl.Head(ctx)
-	m = cl.Mesh()
 	switch {
 	case !cl.IsOperator():
-		return m, &term.Refusal{Status: 4, Text: "mesh restore: only an operator of " + m.Value.Name + " can do this",
-			Next: "give an operator the directory node/copy of your home"}
+		return &term.Refusal{Status: 4, Text: "mesh restore: only an operator of " + cl.Mesh().Value.Name + " can do this",
+			Next: "keep your node running, so that an operator can read its copy of the ledger"}
 	case errHead == nil:
-		return m, &term.Refusal{Status: 1, Text: "mesh restore: the team's ledger is up", Next: "meshctl mesh status"}
+		return &term.Refusal{Status: 1, Text: "mesh restore: the team's ledger is up", Next: "meshctl mesh status"}
 	}
-	return m, context.Cause(c.Context)
+	return context.Cause(c.Context)
+}
+
+// confirmUnasked names the machines whose copies are unknown, and refuses without --force. The keepers are not among
+// them, because running the command says that they are lost.
+func (t commands) confirmUnasked(c *cli.Context, cl *client.Client, own record.NodeID, all []client.SurveyedCopy) error {
+	var names []string
+	for _, x := range all {
+		if _, isKeeper := cl.Mesh().Value.Keeper(x.Node); x.Err != nil && x.Node != own && !isKeeper {
+			names = append(names, x.Node.Short())
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	text := "cannot ask these nodes, whose copies of the ledger may have newer entries: " + strings.Join(names, ", ")
+	if c.Bool("force") {
+		t.State("warning", text)
+		return nil
+	}
+	return &term.Refusal{Status: 1, Text: "mesh restore: " + text,
+		Next: "start them; to go on without what only they know, such as the removal of a member, add --force"}
 }

@@ -55,6 +55,8 @@ func lossOf(m record.Mesh, lost Member, members []Member, copies []Copy) string 
 	case !lost.Keeper:
 	case hasQuorum:
 		costs = append(costs, "the ledger goes on")
+	case m.Params.Team && !lost.Up && len(copies) == 0: // Only a keeper lists the copies.
+		costs = append(costs, "an operator runs meshctl mesh restore, which takes the longest copy that a node has")
 	case m.Params.Team:
 		costs = append(costs, teamRecovery(m, keepers, copies))
 	case keepers > 0:
@@ -85,5 +87,5 @@ func teamRecovery(m record.Mesh, keepers int, copies []Copy) string {
 	case len(m.Operators()) == 1:
 		return "the team ends if the only operator's key is lost too, so appoint another: meshctl mesh operator add MEMBER"
 	}
-	return "the team stops until an operator fetches another machine's ledger, and runs meshctl mesh restore DIR"
+	return "the team stops until an operator fetches a node's copy of the ledger, and runs meshctl mesh restore DIR"
 }

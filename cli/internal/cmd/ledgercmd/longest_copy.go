@@ -1,0 +1,90 @@
+package ledgercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"idlemesh/cli/internal/localnode"
+	"idlemesh/cli/internal/term"
+	"idlemesh/ledger"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/node"
+)
+
+// TakeLongestCopy makes a restoration start from the longest of the surveyed copies, if its own directory has fewer
+// entries. The caller must call discard after the restoration.
+func (t Commands) TakeLongestCopy(
+	ctx context.Context, cl *client.Client, r *Restoration, copies []client.SurveyedCopy,
+) (discard func(), _ error) {
+	own := entriesIn(r.From, r.Mesh)
+	local := filepath.Join(localnode.NodeBase(r.Home), node.CopyDir) // The home's node may be stopped.
+	if head, err := ledger.CopyHead(local); err == nil && head.Size > own {
+		t.State("copy", fmt.Sprintf("this machine has %d entries, and %s only %d", head.Size, r.From, own))
+		r.From, own = local, head.Size
+	}
+	if len(copies) == 0 || copies[0].Head.Size <= own {
+		return func() {}, nil
+	}
+	dir, err := os.MkdirTemp(r.Home, "copy-")
+	if err != nil {
+		return nil, err
+	}
+	discard = func() { _ = os.RemoveAll(dir) }
+	var failures []error
+	for _, x := range copies {
+		if x.Head.Size < copies[0].Head.Size {
+			break
+		}
+		t.State("copy", fmt.Sprintf("node %s has %d entries, and %s only %d", x.Node.Short(), x.Head.Size, r.From, own))
+		err := t.download(ctx, cl, x, dir)
+		if err == nil {
+			r.From = dir
+			return discard, nil
+		}
+		failures = append(failures, fmt.Errorf("node %s: %w", x.Node.Short(), err))
+	}
+	discard()
+	return nil, &term.Refusal{
+		Status: 1, Text: fmt.Sprintf("%s: cannot read the longest copy: %v", restoreTeam, errors.Join(failures...)),
+		Next: "try again; to go on without that copy, stop its node and add --force",
+	}
+}
+
+// entriesIn returns the number of entries in a copy or a ledger, or zero if it cannot be read.
+func entriesIn(dir string, m localnode.SignedMesh) uint64 {
+	if head, err := ledger.CopyHead(dir); err == nil {
+		return head.Size
+	}
+	m.Value = m.Value.File()
+	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return 0
+	}
+	defer l.Close()
+	return l.UnsignedHead().Size
+}
+
+// download stores a node's copy in a directory, and verifies it against its head.
+func (t Commands) download(ctx context.Context, cl *client.Client, from client.SurveyedCopy, dir string) error {
+	to, err := ledger.OpenCopy(dir)
+	if err != nil {
+		return err
+	}
+	scr := term.NewScreen(t.Terminal)
+	defer scr.Close()
+	var done uint64
+	err = to.Extend(from.Head, func(yield func([]byte, error) bool) {
+		for leaf, err := range cl.CopiedLeaves(ctx, from) {
+			done++
+			scr.At("download", done, from.Head.Size, fmt.Sprintf("%d of %d entries", done, from.Head.Size))
+			if !yield(leaf, err) {
+				return
+			}
+		}
+	})
+	return errors.Join(err, to.Close())
+}
