@@ -66,7 +66,8 @@ func (l *loop) run() {
 	for l.done < l.steps {
 		before := l.state
 		w := l.runStep()
-		if l.err != nil && !w.hasEffect { // The remaining steps could change only what then fails.
+		// The remaining steps could change only what then fails, unless they launch a kernel, which may have a fault.
+		if l.err != nil && !w.hasEffect && !w.hasLaunch {
 			l.failCells()
 			return
 		}

@@ -107,8 +107,20 @@ func (l *loop) record(state []*Array, varies []bool) (r *recording, ok bool) {
 	for _, c := range l.cells {
 		r.Next = append(r.Next, c.tensor())
 	}
-	return r, !w.hasEffect && !w.hasFailure && len(r.kept) == len(l.rows) &&
+	return r, !w.hasEffect && !w.hasFailure && len(r.kept) == len(l.rows) && !l.mayWiden(r.kept) &&
 		slices.EqualFunc(r.before, r.next, (*Array).isLike)
+}
+
+// mayWiden reports whether joining the earlier rows may turn a rounded array of a recording into float64, for which it
+// would need the formula of each step.
+func (l *loop) mayWiden(kept []*Array) bool {
+	for i, a := range kept {
+		differs := func(row *Array) bool { return row.typing == typed && row.dtype != a.dtype }
+		if a.isRounded() && slices.ContainsFunc(l.rows[i], differs) {
+			return true
+		}
+	}
+	return false
 }
 
 // runRecorded runs all remaining steps, or none if it cannot record them. The last step has started from previous.

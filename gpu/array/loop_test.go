@@ -17,7 +17,11 @@ var (
 )
 
 func TestScanEqualsItsLoop(t *testing.T) {
-	for seed := *firstLoop; seed < *firstLoop+*loopCount; seed++ {
+	seeds := []uint64{7001147, 8000516, 8000709, 8000903, 8001404} // These are rare cases.
+	for i := range *loopCount {
+		seeds = append(seeds, *firstLoop+i)
+	}
+	for _, seed := range seeds {
 		if difference := loops.Difference(seed); difference != "" {
 			t.Errorf("seed %d: %s", seed, difference)
 		}

@@ -145,9 +145,12 @@ func (m *mapping) run(args []any) *lazy.Tensor {
 		m.countRows()
 	}
 	rows := m.launch()
-	if rows.IsTraced() {
-		tell(func(w *watch) { w.launches = append(w.launches, rows) })
-	}
+	tell(func(w *watch) {
+		w.hasLaunch = true
+		if rows.IsTraced() {
+			w.launches = append(w.launches, rows)
+		}
+	})
 	// The first call tells how long an item takes, and so how much work the graph may gather.
 	if !m.hasRun.Swap(true) || !isDeferred {
 		abort.On(rows.Err())

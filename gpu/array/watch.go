@@ -32,6 +32,7 @@ const (
 type watch struct {
 	began      moment
 	hasEffect  bool
+	hasLaunch  bool
 	hasFailure bool           // of an operation, whose result the step may have dropped
 	launches   []*lazy.Tensor // that depend on a placeholder, in their order
 }
