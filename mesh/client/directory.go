@@ -118,6 +118,7 @@ type member struct {
 	ancestors []fs.FileInfo
 	git       checkout
 
+	isRegular bool
 	isNamed   bool // It is the input itself, or the target of a followed link.
 	isChosen  bool // Send matches it or a directory above it.
 	isSkipped bool // So does Skip.
@@ -166,14 +167,15 @@ func (l *lister) addDirectory(dir member, info fs.FileInfo) error {
 func (l *lister) add(dir member, e fs.DirEntry) error {
 	m := dir
 	m.name, m.isNamed = strings.TrimPrefix(dir.name+"/"+e.Name(), "./"), false
+	m.isRegular = e.Type().IsRegular()
 	if m.disk != "" {
 		m.disk = strings.TrimSuffix(dir.disk, "/") + "/" + e.Name()
 	}
 	isTracked := func() bool { return m.git.tracks(m.disk) } // Most files need no such search.
-	m.isChosen = m.isChosen || l.send.match(m.name)
-	m.isSkipped = m.isSkipped || l.skip.match(m.name)
+	m.isChosen = m.isChosen || l.send.match(m)
+	m.isSkipped = m.isSkipped || l.skip.match(m)
 	switch {
-	case l.send.name(m.name) && !l.skip.name(m.name):
+	case l.send.name(m) && !l.skip.name(m):
 		m.isSkipped, m.isNoData = false, false
 	case m.isAlias:
 		m.isSkipped = m.isSkipped || !l.sent.has(m.disk)
@@ -219,7 +221,7 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 		l.sent.add(m.disk)
 		l.links = append(l.links, m)
 		return nil
-	case e.Type().IsRegular():
+	case m.isRegular:
 		return l.addFile(m)
 	}
 	return l.addContent(m)
@@ -262,7 +264,7 @@ func (l *lister) addFile(m member) error {
 		return err
 	case isSecret && isKeyFile(l.in.Dir, m.name, info):
 		l.ask("keys of an account or a node, which can only be skipped", m.name)
-	case isSecret && !m.isAlias && !l.send.name(m.name):
+	case isSecret && !m.isAlias && !l.send.name(m):
 		l.ask(credentialDoubt, m.name)
 	default:
 		l.sent.add(m.disk)
@@ -277,7 +279,7 @@ func (l *lister) addLinks() error {
 		m := l.links[i]
 		target := resolve(m.disk)
 		m.isAlias = target != "" && l.sent.has(target)
-		isForeign := !m.isAlias && !isInStore(m.disk, target) && !l.send.name(m.name)
+		isForeign := !m.isAlias && !isInStore(m.disk, target) && !l.send.name(m)
 		switch {
 		case isForeign && l.in.Links == SkipLinks:
 			continue

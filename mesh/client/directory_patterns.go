@@ -3,40 +3,53 @@ package client
 import (
 	"fmt"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 )
 
-// A pattern is an element of Input.Send or Input.Skip, split at its slashes. It has the syntax of .gitignore.
+// A pattern is an element of Input.Send or Input.Skip, split at its slashes. It has the syntax of .gitignore, without
+// negation.
 type pattern struct {
-	elements  []string
-	isLiteral bool
+	text        string
+	elements    []string
+	isLiteral   bool // It has neither * nor ?, so it may be a name, even with brackets.
+	isDirectory bool // It ends with a slash, so it matches no regular file.
 }
 
 type patterns []pattern
 
 func parsePatterns(texts []string) (all patterns, _ error) {
 	for _, text := range texts {
+		text = filepath.ToSlash(text)
 		if _, err := path.Match(text, ""); err != nil || path.Clean("/"+text) == "/" {
 			return nil, fmt.Errorf("invalid pattern %q: use a name or a path in the directory, such as '*.log'", text)
+		}
+		if text[0] == '!' {
+			return nil, fmt.Errorf("invalid pattern %q: make an exception to --skip with --send and a name, "+
+				"or start with ./ if the ! is part of a name", text)
 		}
 		elements := strings.Split(path.Clean("/" + text)[1:], "/")
 		if !strings.Contains(strings.TrimSuffix(text, "/"), "/") {
 			elements = []string{"**", elements[0]}
 		}
-		all = append(all, pattern{elements, !strings.ContainsAny(text, "*?[")})
+		all = append(all, pattern{
+			text: text, elements: elements,
+			isLiteral: !strings.ContainsAny(text, "*?"), isDirectory: strings.HasSuffix(text, "/"),
+		})
 	}
 	return all, nil
 }
 
-// match reports whether a pattern matches a path.
-func (all patterns) match(name string) bool {
-	return slices.ContainsFunc(all, func(p pattern) bool { return matchElements(p.elements, name) })
+// match reports whether a pattern matches a member.
+func (all patterns) match(m member) bool {
+	return slices.ContainsFunc(all, func(p pattern) bool { return p.matches(m, matchGlob) })
 }
 
-// name reports whether a pattern without wildcards matches a path.
-func (all patterns) name(name string) bool {
-	return slices.ContainsFunc(all, func(p pattern) bool { return p.isLiteral && matchElements(p.elements, name) })
+// name reports whether a pattern spells out a member's name or path.
+func (all patterns) name(m member) bool {
+	isEqual := func(element, name string) bool { return element == name }
+	return slices.ContainsFunc(all, func(p pattern) bool { return p.isLiteral && p.matches(m, isEqual) })
 }
 
 // nameBelow reports whether a pattern without wildcards is a path in a directory.
@@ -46,14 +59,23 @@ func (all patterns) nameBelow(dir string) bool {
 	})
 }
 
-func matchElements(elements []string, name string) bool {
+func (p pattern) matches(m member, match func(element, name string) bool) bool {
+	return !(p.isDirectory && m.isRegular) && matchElements(p.elements, m.name, match)
+}
+
+// matchGlob reports whether a name equals an element of a pattern, as a[1].csv may, or matches it.
+func matchGlob(element, name string) bool {
+	isMatch, _ := path.Match(strings.ReplaceAll(element, "[!", "[^"), name) // parsePatterns has checked the syntax.
+	return isMatch || element == name
+}
+
+func matchElements(elements []string, name string, match func(element, name string) bool) bool {
 	if len(elements) == 0 || name == "" {
 		return len(elements) == 0 && name == ""
 	}
 	first, rest, _ := strings.Cut(name, "/")
 	if elements[0] == "**" {
-		return matchElements(elements[1:], name) || matchElements(elements, rest) || len(elements) == 1
+		return matchElements(elements[1:], name, match) || matchElements(elements, rest, match) || len(elements) == 1
 	}
-	isMatch, _ := path.Match(elements[0], first) // parsePatterns has checked the syntax.
-	return isMatch && matchElements(elements[1:], rest)
+	return match(elements[0], first) && matchElements(elements[1:], rest, match)
 }

@@ -178,6 +178,7 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 		".git/annex/objects/1": "", "annex/a": "-> ../.git/annex/objects/1", "config/a": "-> ../.git/config",
 		"alias/data/a": "", "alias/data/private": "", "alias/b": "-> data", "cycle/data/x": "-> ..",
 		"dangling/x": "-> gone", "home/key": "key", "home/node.key": "key", "stray/key": "key", "stray/a": "",
+		"odd/a1": "", "odd/b1": "", "odd/c[1].p12": "", "odd/log/x": "", "odd/sub/log": "",
 		"outer/a": "", "outer/clone/.gitignore": "x", "outer/clone/x": "", "damaged/.git": "", "damaged/a": "",
 	} {
 		plant(t, dir, name, content)
@@ -197,6 +198,10 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 		{"code", client.Input{Send: []string{"out/c.bin"}, Skip: []string{"out", "./a.*"}}, "[main.py out/c.bin]"},
 		{"code", client.Input{Skip: []string{"**/*.bin"}}, "[main.py]"},
 		{"code", client.Input{Skip: []string{"["}}, "invalid pattern"},
+		{"odd", client.Input{Skip: []string{"[!a]1", "c[1].p12", "log/"}}, "[a1 sub/log]"},
+		{"odd", client.Input{Send: []string{"c[1].p12"}, Skip: []string{"*"}}, "[c[1].p12]"},
+		{"odd", client.Input{Send: []string{"[c]*"}}, "without wildcards: c[1].p12"},
+		{"odd", client.Input{Skip: []string{"*1", "!a1"}}, "invalid pattern"},
 		{dir: "outer", want: "ignored by git: clone/x"},
 		{dir: "damaged", want: "git, which has failed"},
 		{"damaged", client.Input{Send: []string{"*"}}, "[a]"},
