@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -69,6 +70,9 @@ func (in Input) List() (Listing, error) {
 	err = l.addDirectory(member{name: ".", disk: diskPath(in.Dir), isNamed: true}, top)
 	if err == nil {
 		err = l.addLinks()
+	}
+	for _, p := range l.skip {
+		err = cmp.Or(err, p.refuseMissed(top, l.Files))
 	}
 	if err == nil {
 		err = l.refuseUndecided()

@@ -2,6 +2,8 @@ package client
 
 import (
 	"fmt"
+	"io/fs"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -78,4 +80,38 @@ func matchElements(elements []string, name string, match func(element, name stri
 		return matchElements(elements[1:], name, match) || matchElements(elements, rest, match) || len(elements) == 1
 	}
 	return match(elements[0], first) && matchElements(elements[1:], rest, match)
+}
+
+// refuseMissed fails if a pattern of Skip, read as a path from the working directory, names a file that would be sent.
+// That is how a shell completes it, and the user would believe the file to be left out.
+func (p pattern) refuseMissed(top fs.FileInfo, files []File) error {
+	if p.elements[0] == "**" {
+		return nil
+	}
+	elements := pathBelow(top, p.text)
+	if elements == nil || slices.Equal(elements, p.elements) {
+		return nil
+	}
+	for _, f := range files {
+		for name := f.Path; name != "."; name = path.Dir(name) {
+			if matchElements(elements, name, matchGlob) {
+				return fmt.Errorf("--skip %s would not leave out %s, because a pattern starts at the top of each input; "+
+					"write /%s to leave it out, or **/%s to keep it",
+					p.text, name, path.Join(elements...), path.Join(p.elements...))
+			}
+		}
+	}
+	return nil
+}
+
+// pathBelow returns the elements of a path on disk that follow a directory, or nil if it does not lead through that.
+func pathBelow(dir fs.FileInfo, name string) (elements []string) {
+	name, err := filepath.Abs(name)
+	for ; err == nil && name != filepath.Dir(name); name = filepath.Dir(name) {
+		if info, err := os.Stat(name); err == nil && os.SameFile(info, dir) {
+			return elements
+		}
+		elements = slices.Insert(elements, 0, filepath.Base(name))
+	}
+	return nil
 }

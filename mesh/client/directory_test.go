@@ -229,6 +229,22 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 	}
 }
 
+func TestSkipThatIsAPathFromTheWorkingDirectoryIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	plant(t, dir, "data/a", "")
+	plant(t, dir, "data/private/b", "")
+	for pattern, isRefused := range map[string]bool{
+		"data/private": true, "./data/p*/": true, filepath.Join(dir, "data", "private", "b"): true,
+		"/private": false, "private/b": false, "data/gone": false, "**/data/private": false, "data/": false,
+	} {
+		_, err := client.Input{Dir: os.DirFS("data"), Skip: []string{pattern}}.List()
+		if isRefused != (err != nil) {
+			t.Errorf("%s: got %v", pattern, err)
+		}
+	}
+}
+
 func TestCredentialsAreFoundByTheirContent(t *testing.T) {
 	der, key := privateKey()
 	word := func(n int) string { return strings.Repeat("a", n) }
