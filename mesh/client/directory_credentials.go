@@ -44,18 +44,22 @@ func isKey(open func() (io.ReadCloser, error)) bool {
 // These names and extensions are those of credentials whose content has no recognisable form.
 var (
 	credentialNames = []string{
-		".env", ".envrc", ".netrc", "_netrc", ".pgpass", ".my.cnf", ".git-credentials", ".pypirc", ".htpasswd", ".s3cfg",
+		".envrc", ".netrc", "_netrc", ".pgpass", ".my.cnf", ".git-credentials", ".pypirc", ".htpasswd", ".s3cfg",
 		"credentials", "credentials.json", "kaggle.json", "rclone.conf",
 		"secrets.yaml", "secrets.yml", "secrets.json", "secrets.toml",
 	}
 	credentialExtensions = []string{".p12", ".pfx", ".jks", ".keystore", ".kdbx", ".keytab", ".tfstate"}
-	templateExtensions   = []string{".example", ".sample", ".template"}
+	templateWords        = []string{"example", "sample", "template"}
 )
 
 func isCredentialName(name string) bool {
-	base, extension := path.Base(name), path.Ext(name)
-	return slices.Contains(credentialNames, base) || slices.Contains(credentialExtensions, extension) ||
-		strings.HasPrefix(base, ".env.") && !slices.Contains(templateExtensions, extension)
+	base := strings.ToLower(path.Base(name))
+	extension := path.Ext(base)
+	if extension == ".env" || strings.HasPrefix(base, ".env.") {
+		isTemplate := func(word string) bool { return slices.Contains(templateWords, word) }
+		return !slices.ContainsFunc(strings.Split(base, "."), isTemplate)
+	}
+	return slices.Contains(credentialNames, base) || slices.Contains(credentialExtensions, extension)
 }
 
 // Only files of these sizes are searched for credentials. A larger one is data that at most mentions one.
@@ -87,19 +91,25 @@ var credentialForms = compileAll(
 	`client-key-data: *"?[A-Za-z0-9+/]{40}`,
 	`secret_access_key["']?\s*[=:]\s*["']?[A-Za-z0-9+/]{40}`,
 	`SECRET_ACCESS_KEY["']?\s*[=:]\s*["']?[A-Za-z0-9+/]{40}`,
+	`SecretAccessKey["']?\s*[=:]\s*["']?[A-Za-z0-9+/]{40}`,
 	`Access key ID,Secret access key`,
 	`AccountKey=[A-Za-z0-9+/]{86}==`,
 	`"auths":\s*\{[^}]*"auth":\s*"[A-Za-z0-9+/]{28}`,
 	`"client_secret":\s*"[\w/-]{28}`,
 	`"refresh_token":\s*"[\w/-]{28}`,
+	// Web pages have public keys of Google in the same form, so it counts only alone or in a variable.
+	`^AIza[\w-]{35}\s*$`,
+	`API_KEY["']?\s*[=:]\s*["']?AIza[\w-]{35}`,
 	`_authToken=[\w-]{28}`,
+	`npm_[A-Za-z0-9]{36}\b`,
 	`hf_[A-Za-z]{34}\b`,
-	`ghp_[A-Za-z0-9]{36}\b`,
-	`gho_[A-Za-z0-9]{36}\b`,
+	`gh[opsu]_[A-Za-z0-9]{36}\b`,
 	`github_pat_\w{82}`,
 	`glpat-[\w-]{20}`,
 	`sk-(proj|svcacct|admin|ant)-[\w-]{80}`,
-	`k_live_[A-Za-z0-9]{24}`,
+	`sk-[A-Za-z0-9]{20}T3BlbkFJ`,
+	`sk_live_[A-Za-z0-9]{24}`, // Stripe's pk_live_ is public, and is in the pages of shops.
+	`rk_live_[A-Za-z0-9]{24}`,
 	`xox[bp]-\d+-[\w-]{24}`,
 	`im-[a-z2-7]{26}\b`, // an API key of meshctl serve
 	invitePrefix+`[a-z2-7]{64}`,

@@ -255,10 +255,14 @@ func TestCredentialsAreFoundByTheirContent(t *testing.T) {
 		"utf-16":    "\xff\xfe" + strings.Join(strings.Split(key, ""), "\x00"),
 		"aws":       "[default]\naws_secret_access_key = " + word(40), "token": "hf_" + word(34),
 		"docker": `{"auths": {"host": {"auth": "` + word(32) + `"}}}`, "invitation": client.Invite{}.Encode(),
+		"sts": `{"SecretAccessKey": "` + word(40) + `"}`, "openai": "sk-" + word(20) + "T3BlbkFJ" + word(20),
+		"gemini": "AIza" + word(35) + "\n", "config.py": `GOOGLE_API_KEY = "AIza` + word(35), "npm": "npm_" + word(36),
+		"app": "ghs_" + word(36), "stripe": "sk_live_" + word(24), "prod.env": "A=b", "CERT.PFX": "",
 	}
 	harmless := map[string]string{
-		"public": strings.ReplaceAll(key, "EC PRIVATE", "PUBLIC"), ".env.example": "A=",
-		"manual": "A key starts with -----BEGIN PRIVATE KEY----- and a token with hf_. " + word(64),
+		"public": strings.ReplaceAll(key, "EC PRIVATE", "PUBLIC"), ".env.example": "A=", "sample.env": "A=",
+		"shop.html": `Stripe("pk_live_` + word(24) + `") <script src="maps?key=AIza` + word(35),
+		"manual":    "A key starts with -----BEGIN PRIVATE KEY----- and a token with hf_. " + word(64),
 	}
 	all := maps.Clone(secrets)
 	maps.Copy(all, harmless)
