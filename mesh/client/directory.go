@@ -148,7 +148,8 @@ func (l *lister) addDirectory(dir member, info fs.FileInfo) error {
 	}
 	dir.ancestors = append(slices.Clip(dir.ancestors), info)
 	isCheckout := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ".git" })
-	if dir.disk != "" && dir.doubt == "" && !dir.isAlias && (dir.isNamed || isCheckout) {
+	mayBeTracked := dir.doubted == "" && !dir.isAlias // A submodule may be below a dot directory.
+	if dir.disk != "" && mayBeTracked && (dir.isNamed || isCheckout) {
 		if dir.git, err = askGit(dir.disk); err != nil {
 			dir.doubt = fmt.Sprintf("perhaps ignored by git, which has failed (%v)", err)
 		}

@@ -179,13 +179,17 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 		"alias/data/a": "", "alias/data/private": "", "alias/b": "-> data", "cycle/data/x": "-> ..",
 		"dangling/x": "-> gone", "home/key": "key", "home/node.key": "key", "stray/key": "key", "stray/a": "",
 		"odd/a1": "", "odd/b1": "", "odd/c[1].p12": "", "odd/log/x": "", "odd/sub/log": "",
-		"outer/a": "", "outer/clone/.gitignore": "x", "outer/clone/x": "", "damaged/.git": "", "damaged/a": "",
+		"super/.github/lib/a": "",
+		"outer/a":             "", "outer/clone/.gitignore": "x", "outer/clone/x": "", "damaged/.git": "", "damaged/a": "",
 	} {
 		plant(t, dir, name, content)
 	}
 	git(t, dir, "init")
 	git(t, dir, "add", "kept/.gitkeep", "code/main.py")
 	git(t, dir, "init", "outer/clone")
+	git(t, dir, "init", "super/.github/lib")
+	git(t, dir, "-C", "super/.github/lib", "add", "a")
+	git(t, dir, "update-index", "--add", "--cacheinfo", "160000,"+strings.Repeat("1", 40)+",super/.github/lib")
 	for _, c := range []struct {
 		dir  string
 		in   client.Input
@@ -202,6 +206,7 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 		{"odd", client.Input{Send: []string{"c[1].p12"}, Skip: []string{"*"}}, "[c[1].p12]"},
 		{"odd", client.Input{Send: []string{"[c]*"}}, "without wildcards: c[1].p12"},
 		{"odd", client.Input{Skip: []string{"*1", "!a1"}}, "invalid pattern"},
+		{dir: "super", want: "[.github/lib/a]"},
 		{dir: "outer", want: "ignored by git: clone/x"},
 		{dir: "damaged", want: "git, which has failed"},
 		{"damaged", client.Input{Send: []string{"*"}}, "[a]"},
