@@ -197,6 +197,9 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	if !utf8.ValidString(m.name) {
 		return fmt.Errorf("%q: the name is not UTF-8: rename the file", m.name)
 	}
+	if strings.Contains(e.Name(), `\`) { // A provider would reject the job, but only after the upload.
+		return fmt.Errorf("%s: a job cannot read a name with a backslash; rename it, or pass --skip", m.name)
+	}
 
 	switch {
 	case m.isChosen, m.isAlias:

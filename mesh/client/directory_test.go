@@ -234,6 +234,17 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 	}
 }
 
+func TestNameWithABackslashIsRefusedBeforeTheUpload(t *testing.T) {
+	in := client.Input{Dir: fstest.MapFS{`a\b`: {}}}
+	if _, err := in.List(); !strings.Contains(fmt.Sprint(err), "backslash") {
+		t.Errorf("got %v", err)
+	}
+	in.Skip = []string{"a?b"}
+	if _, err := in.List(); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestSkipThatIsAPathFromTheWorkingDirectoryIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
