@@ -1,6 +1,7 @@
 package textfile
 
 import (
+	"strings"
 	"testing"
 
 	"golang.org/x/text/encoding"
@@ -13,6 +14,7 @@ func TestOnlyFilesThatAreNoTextAreBinary(t *testing.T) {
 		"%PDF-1.4\n%\xe2\xe3": true, "\x93NUMPY\x01\x00v\x00": true, "\x7fELF\x02\x01\x01\x00\x00\xff": true,
 		"a\x00\x00\x00b": false, "a\x01b\x00\x00c": false, "caf\xe9\x00\x00": false, "\xff\xfe\x1f\x04 \x00a": false,
 		"a\x00b\x00": false, "\x1b[0m\a": false, "": false,
+		strings.Repeat(" ", 256) + "mustard": false, strings.Repeat(" ", 257) + "ustar  \x00": true,
 	} {
 		if IsBinary([]byte(data)) != want {
 			t.Errorf("%q: want %v", data, want)
@@ -37,6 +39,7 @@ func TestConversionSpoilsNoFile(t *testing.T) {
 		{western, "caf\xe9\r\n", "café\r\n"}, {western, "\xff\xfe\xe9\x00", "é"}, {wide, "\x1f\x04 \x00a\x00", "П a"},
 		{western, "résumé\r\n", ""}, {wide, "plain text", ""}, {western, "%PDF-1.4\r%\xe2\xe3", ""},
 		{western, "\x93NUMPY\x01\x00v\x00", ""}, {western, "\x02\xe9\x03\xf0", ""},
+		{wide, "\x93NUMPY\x01\x00v\x00", ""}, {western, "\x00\x00\x80?\x00\x00\x00\x00\x00\x00\x80?", ""},
 	} {
 		if c.want == "" {
 			c.want = c.data
