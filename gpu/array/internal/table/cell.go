@@ -37,11 +37,8 @@ const groupSeparators = ",.'’ \u00a0\u202f"
 // canonical returns a number as Go writes it, or a text that is no number if the cell does not fit the mark.
 func canonical(cell string, m mark) string {
 	const noNumber, groupLen = "?", 3
-	switch cell {
-	case "TRUE", "True", "true":
-		return "1"
-	case "FALSE", "False", "false":
-		return "0"
+	if digit := booleanDigit(cell); digit != "" {
+		return digit
 	}
 	if rest, isNegative := strings.CutPrefix(cell, "−"); isNegative {
 		cell = "-" + rest
@@ -68,6 +65,17 @@ func canonical(cell string, m mark) string {
 		return noNumber
 	}
 	return whole + "." + fraction
+}
+
+// booleanDigit returns the number that a Boolean stands for, or "" for any other cell.
+func booleanDigit(cell string) string {
+	switch cell {
+	case "TRUE", "True", "true":
+		return "1"
+	case "FALSE", "False", "false":
+		return "0"
+	}
+	return ""
 }
 
 // parseCell returns a cell's kind and its nearest float64.

@@ -15,9 +15,10 @@ import (
 type recordReader struct {
 	*textfile.Table
 	plain     plainParser
-	width     int // of the rows at the start of the file
-	line      int // of the last row
-	wholeSize int // the bytes of the whole lines that parse may read, or zero if they have not been counted
+	first     []textfile.Row // the rows at the start of the file, below any title
+	width     int            // of the rows at the start of the file
+	line      int            // of the last row
+	wholeSize int            // the bytes of the whole lines that parse may read, or zero if they have not been counted
 }
 
 // newRecordReader opens a file as a table, and reads up to its header or its first row.
@@ -32,7 +33,9 @@ func newRecordReader(file *io.SectionReader) *recordReader {
 	for _, row := range rows {
 		r.width = max(r.width, len(row.Filled()))
 	}
-	for range r.countTitles(rows) {
+	titles := r.countTitles(rows)
+	r.first = rows[titles:]
+	for range titles {
 		_, err := table.Next()
 		check(err)
 	}
@@ -100,6 +103,21 @@ func detectSeparator(sample string) rune {
 }
 
 func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
+
+// lacksBooleans reports whether a column has values in the rows after the first, and none of them is a Boolean.
+func (r *recordReader) lacksBooleans(column int) bool {
+	hasValue := false
+	for _, row := range r.first[min(1, len(r.first)):] {
+		if column >= len(row.Cells) || isMissing(row.Cells[column]) {
+			continue
+		}
+		if booleanDigit(row.Cells[column]) != "" {
+			return false
+		}
+		hasValue = true
+	}
+	return hasValue
+}
 
 // next returns the cells of the next row, or nil at the end.
 func (r *recordReader) next() []string {

@@ -118,7 +118,12 @@ func (s *scanner) isHeader(cells []string) bool {
 	if cells[0] == "" && countsUp(cells[1:]) {
 		return true
 	}
-	hasText, hasNumbers := slices.ContainsFunc(cells, isText), slices.ContainsFunc(cells, looksLikeValue)
+	var hasText, hasNumbers bool
+	for i, cell := range cells {
+		isBooleanName := booleanDigit(cell) != "" && s.records.lacksBooleans(i) // as in "true,predicted"
+		hasText = hasText || isBooleanName || isText(cell)
+		hasNumbers = hasNumbers || !isBooleanName && looksLikeValue(cell)
+	}
 	switch {
 	case hasNumbers && (hasText || cells[0] == ""):
 		abort.Errorf("line %d has both numbers and text or an empty first cell, so it may be a header or a row; "+
