@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode"
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/textfile"
@@ -19,6 +20,8 @@ type recordReader struct {
 	width     int            // of the rows at the start of the file
 	line      int            // of the last row
 	wholeSize int            // the bytes of the whole lines that parse may read, or zero if they have not been counted
+
+	mayHaveDecimalCommas bool // in the last row, whose cells are separated by commas
 }
 
 // newRecordReader opens a file as a table, and reads up to its header or its first row.
@@ -131,7 +134,22 @@ func (r *recordReader) next() []string {
 		abort.Errorf("line %d: %v", row.Line, row.Err)
 	}
 	r.line = row.Line
+	r.mayHaveDecimalCommas = r.Separator == ',' && hasSpacedNumber(row.Raw)
 	return row.Cells
+}
+
+// hasSpacedNumber reports whether a line has only digits, signs and commas, apart from a space between two digits.
+// Whoever writes such a space also writes a decimal comma, so "1 234,5" and "1,5 200,5" each have two readings.
+func hasSpacedNumber(line string) bool {
+	hasSpace := false
+	for cell := range strings.SplitSeq(line, ",") {
+		cell = strings.TrimSpace(cell)
+		if strings.Trim(cell, "0123456789+-− \u00a0\u202f") != "" {
+			return false
+		}
+		hasSpace = hasSpace || strings.ContainsFunc(cell, unicode.IsSpace)
+	}
+	return hasSpace && strings.Contains(line, ",")
 }
 
 // nextPlain returns the values of the next row if it is plain, which means that it has only unquoted numbers, and is

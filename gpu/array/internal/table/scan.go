@@ -185,6 +185,10 @@ func (s *scanner) readHeader(cells []string, name string) {
 // addRow checks that a row is as long as the others, and examines each of its cells that will be read.
 func (s *scanner) addRow(cells []string) {
 	line := s.records.line
+	if s.headerRows == 0 && s.records.mayHaveDecimalCommas {
+		abort.Errorf("line %d may have commas between its cells or as decimal marks; save the file with semicolons, "+
+			"or without spaces in its numbers", line)
+	}
 	s.rows++
 	if len(cells) < s.shortest.cells {
 		s.shortest = rowLength{len(cells), line}
