@@ -121,9 +121,7 @@ func (t *Table) Next() (Row, error) {
 	blanks := 0
 	line, err := t.readLine()
 	for ; err == nil && t.isBlank(line); line, err = t.readLine() {
-		if line == "\n" { // No program writes a missing value as spaces.
-			blanks++
-		}
+		blanks++
 	}
 	if err != nil {
 		return Row{}, err

@@ -48,6 +48,12 @@ func newRecordReader(file *io.SectionReader) *recordReader {
 	return r
 }
 
+func startsWithBlankLine(file *io.SectionReader) bool {
+	var first [1]byte
+	_, err := io.ReadFull(textfile.NewReader(io.NewSectionReader(file, 0, file.Size()), nil), first[:])
+	return err == nil && first[0] == '\n'
+}
+
 func check(err error) {
 	if errors.Is(err, textfile.ErrBinary) {
 		abort.Errorf("this is neither a .npy file, a .npz archive nor text; unpack it if it is compressed, " +

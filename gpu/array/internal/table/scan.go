@@ -72,6 +72,9 @@ func Scan(file *io.SectionReader, name string, headerRows int) *Table {
 	if s.isNamed && s.headerRows == 0 && cells != nil {
 		abort.Errorf("a table without a header has no column %q", name)
 	}
+	if s.headerRows == 0 && s.records.width == 1 && startsWithBlankLine(file) {
+		abort.Errorf("line 1 is blank, which in a single column may be a missing value; remove it, or write NaN there")
+	}
 	for i := 0; i < s.headerRows && cells != nil; i++ {
 		if i == 0 {
 			s.readHeader(cells, name)

@@ -69,7 +69,9 @@ func TestNoticesAndErrors(t *testing.T) {
 	for _, test := range []struct{ file, column, want string }{
 		{"9007199254740993,1\n", "", "[1 2] int [9007199254740993 1]"},
 		{"1\t\t3\n#N/A\t5\t\n", "", "[1 NaN 3 NaN 5 NaN] [has missing values, which become NaN: 3, the first on line 1"},
-		{"1\n \n2\n", "", "[2 1] int [1 2]"},
+		{"1\n \n2\n", "", "[3 1] [1 NaN 2]"},
+		{"\n1\n2\n", "", "line 1 is blank"},
+		{"\nx\n1\n", "", "[1 1] int [1]"},
 		{"1\n\n2\n", "", "[3 1] [1 NaN 2]"},
 		{"x\n\n1\n\n\n2\n\n", "", "[5 1] [NaN 1 NaN NaN 2]"},
 		{"x\r\r\n1\r\r\n2\r\r\n", "", "[2 1] int [1 2]"},
