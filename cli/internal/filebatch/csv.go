@@ -35,11 +35,21 @@ func findHeader(t *textfile.Table, separator rune, column string) (h header, err
 	for titles, r := range t.Preview(separator, textfile.MaxTitleRows+1) {
 		if names := r.Filled(); len(names) > len(h.names) && errors.Is(err, errNoColumn) {
 			h = header{separator: separator, names: names, line: r.Line, titles: titles, width: len(r.Cells)}
-			h.isPadded = strings.Contains(r.Raw, string(separator)+" ") || strings.Contains(r.Raw, " "+string(separator))
+			h.isPadded = isPadded(r.Raw, string(separator))
 			h.column, err = findColumn(names, column)
 		}
 	}
 	return h, err
+}
+
+// isPadded reports whether a row has a space beside a separator, outside its quotes.
+func isPadded(row, separator string) bool {
+	for i, part := range strings.Split(row, `"`) {
+		if i%2 == 0 && (strings.Contains(part, separator+" ") || strings.Contains(part, " "+separator)) {
+			return true
+		}
+	}
+	return false
 }
 
 // openTable picks the separator that gives the earliest header. If none gives one, the error is that of the widest row.
@@ -80,12 +90,14 @@ func openTable(text, column string, isTSV bool) (t table, err error) {
 // cells as in CSV, and others never do. It fails if both may be the case, and would give different rows.
 func (t table) isUnquoted(rows string) (bool, error) {
 	for line := range strings.Lines(rows) {
-		if line != "\n" && strings.Count(line, string(t.Separator)) != t.width-1 {
+		// A quoted cell with a tab or a line break shows in a line with a quote. Any other such line is a damaged row.
+		if strings.Contains(line, `"`) && strings.Count(line, string(t.Separator)) != t.width-1 {
 			return false, nil
 		}
 	}
 	r := csv.NewReader(strings.NewReader(rows))
 	r.Comma = t.Separator
+	r.FieldsPerRecord = -1
 	joined := 0
 	for cells, err := r.Read(); err != io.EOF; cells, err = r.Read() {
 		if err != nil {

@@ -28,6 +28,8 @@ func TestReadTexts(t *testing.T) {
 		{"csv", "", "id,text\n1, a \n2,\"b\nc, d\"\n", "2= a ;3=b\nc, d;"},
 		{"csv", "", "text\na, b\n\nc,\n\"d\"\"\ne\"\n\n", "2=a, b;3 bad;4=c,;5=d\"\ne;"},
 		{"tsv", "", "id\ttext\n1\t\"a\n2\tb\"\n", "line 2: a quote may start .*"},
+		{"tsv", "", "text\tn\n\"a\t1\nb\"\t2\nc\n", "line 2: a quote may start .*"},
+		{"csv", "", "text,\"a, b\"\n x ,1\n", "2= x ;"},
 		{"tsv", "", "id\ttext\n1\t\"a\nb\"\n", "2=a\nb;"},
 		{"tsv", "", "id\ttext\n1\t\"a\" b\n2\t\"c\"\n", `2="a" b;3="c";`},
 		{"tsv", "", "text\n\"a\nb\"\"\"\n", "2=a\nb\";"},
