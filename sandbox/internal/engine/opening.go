@@ -67,9 +67,18 @@ func (r *run) writeOpening(w io.Writer, salt [32]byte, call []kernel.Command) er
 	return err
 }
 
+// invertGuardFlag converts a device's command to that of an opening, or back. An opening flags the matmuls that have a
+// guard, because the nodes of earlier releases compare and run the openings of the others, and know no such flag.
+func invertGuardFlag(c *kernel.Command) {
+	if c.Op.IsScaled() {
+		c.Flags ^= kernel.Unguarded
+	}
+}
+
 func (r *run) writeCommand(w io.Writer, c *kernel.Command) error {
 	sizes, _ := c.Layout()
 	canonical := *c
+	invertGuardFlag(&canonical)
 	for i, o := range operandsOf(&canonical) {
 		if sizes[i] > 0 {
 			o.Buffer, o.Offset = kernel.Buffer(firstAlias(c, i)+1), 0
@@ -135,6 +144,7 @@ func (r *run) loadOpening() (salt [32]byte, call []kernel.Command, err error) {
 		if _, err := kernel.Decode(last, encoded); err != nil {
 			return salt, nil, err
 		}
+		invertGuardFlag(&last[0])
 		if size := openingSize(call); size > uint64(in.Size) || last[0].Op != kernel.Arguments && size < uint64(in.Size) {
 			return salt, nil, errSize
 		}
