@@ -10,6 +10,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
 )
 
 func TestPackedKVCacheNeedsItsFeature(t *testing.T) {
@@ -24,6 +26,20 @@ func TestPackedKVCacheNeedsItsFeature(t *testing.T) {
 		r.Needs.Features <<= 20 // To this job, the provider is of an older release.
 		if offers, err = cl.Offers(t.Context(), r); len(offers) != 1 || fitsSoon(offers[0]) {
 			t.Errorf("a provider without the feature is offered as %+v, %v", offers, err)
+		}
+	})
+}
+
+func TestExportInInt8GetsTheGuardedKernels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, model := simulatedMesh(t, &meshtest.Node{})
+		model.Pipeline, model.Quantisation = &catalogue.Pipeline{}, "int8"
+		job := mustLaunch(t, m.Launch, model)
+		defer job.Stop()
+		for info, err := range m.Client.Jobs(t.Context(), wire.JobsRequest{}) {
+			if err != nil || !sandbox.KernelsOf(info.Terms).IsGuarded() {
+				t.Errorf("the replica needs %+v: %v", info.Terms.Needs, err)
+			}
 		}
 	})
 }

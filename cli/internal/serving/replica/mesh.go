@@ -54,6 +54,11 @@ type Mesh struct {
 // has the code wire.NoMatch if no node of the mesh could run the model even after a wait.
 func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
 	r := m.request(model)
+	asksForInt8 := model.Pipeline != nil && model.Quantisation == wire.Int8Format
+	if asksForInt8 && !m.Client.PreferHalf(ctx, &r) {
+		m.Log.Warn("int8 matmuls compute in float32, because no matching node has version 10 of the kernel table",
+			"model", model.Name)
+	}
 	offers, err := m.Client.Offers(ctx, r)
 	if err != nil {
 		return Job{}, err
