@@ -1,11 +1,18 @@
 """Tests that autocast keeps PyTorch's rules about types. test_half.py has the precision of its products."""
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import idlemesh
+import pytest
 import torch
 import torch.nn.functional as F
 from devices import on_mesh
+from idlemesh._capture.autocast import following_autocast
+from idlemesh._capture.environment import OnCPU
 from launching import run_on_mesh
 from torch import nn
+from torch.utils.checkpoint import checkpoint
 
 # Importing PyTorch's lists changes its global flags, so they get a process of their own.
 OPERATORS = """
@@ -88,3 +95,32 @@ def test_script_follows_the_rules():
     with on_mesh():
         for device in ("cpu", "cuda"):
             assert_follows_the_rules(*Mixed(device).cuda()(torch.randn(4, 4).cuda()))
+
+
+@pytest.mark.parametrize("is_reentrant", [False, True])
+@pytest.mark.parametrize("dtype", [torch.bfloat16, torch.float32])
+def test_checkpointing_repeats_a_pass_with_its_states_and_types(dtype, is_reentrant):
+    def forward(x):
+        with torch.autocast("cpu", enabled=False):
+            y = x.softmax(0)
+        seen.append((torch.is_autocast_enabled("cuda"), torch.get_autocast_dtype("cuda"), y.dtype, x.sum().dtype))
+        return y * y
+
+    seen, x = [], torch.randn(4, dtype=torch.bfloat16, requires_grad=True)
+    with following_autocast(), OnCPU():
+        with torch.autocast("cuda", dtype):
+            y = checkpoint(forward, x, use_reentrant=is_reentrant)
+        y.sum().backward()
+    first, repeated = seen
+    assert first == repeated
+    assert not torch._C._is_any_autocast_enabled()
+
+
+def test_threads_that_share_a_decorator_all_leave_autocast():
+    def is_enabled_afterwards(_):
+        wait()
+        return torch._C._is_any_autocast_enabled()
+
+    with following_autocast(), ThreadPoolExecutor(2) as threads:
+        wait = torch.autocast("cuda")(threading.Barrier(2).wait)
+        assert not any(threads.map(is_enabled_afterwards, range(2)))

@@ -22,12 +22,17 @@ _MAX_CHANGES = 100_000  # The gradients of forward calls from before so many cha
 AUTOCAST_MODULES = WeakKeyDictionary[torch.nn.Module, torch.dtype]()
 """The modules that a trainer would have wrapped in autocast, with its type."""
 
+_States = dict[str, tuple[bool, torch.dtype]]
+"""Whether PyTorch's autocast is enabled and its type, for some types of devices."""
+
 
 class _Scopes(threading.local):
     def __init__(self) -> None:
         self.open = [False]
         # From each of these sequence numbers on, autograd's nodes alternately have and lack 16 bits.
         self.changes: list[int] = []
+        # Each open context has the states to restore. It cannot hold them itself, since threads share a decorator.
+        self.contexts: list[tuple[Any, ExitStack]] = []
 
     def push(self, asks: bool) -> None:
         self.open.append(asks)
@@ -60,18 +65,21 @@ def asks_for_half(is_backward: bool) -> bool:
 @contextmanager
 def autocast_state(device_type: str, enabled: bool, dtype: torch.dtype) -> Iterator[None]:
     """Sets the state of PyTorch's autocast for a type of device, which this machine need not have."""
-    before = _swap_state(device_type, enabled, dtype)
+    before = _state_of(device_type)
+    _set_state(device_type, enabled, dtype)
     try:
         yield
     finally:
-        _swap_state(device_type, *before)
+        _set_state(device_type, *before)
 
 
-def _swap_state(device_type: str, enabled: bool, dtype: torch.dtype) -> tuple[bool, torch.dtype]:
-    before = torch.is_autocast_enabled(device_type), torch.get_autocast_dtype(device_type)
+def _state_of(device_type: str) -> tuple[bool, torch.dtype]:
+    return torch.is_autocast_enabled(device_type), torch.get_autocast_dtype(device_type)
+
+
+def _set_state(device_type: str, enabled: bool, dtype: torch.dtype) -> None:
     torch.set_autocast_enabled(device_type, enabled)
     torch.set_autocast_dtype(device_type, dtype)
-    return before
 
 
 def half_type(precision: object) -> torch.dtype:
@@ -111,34 +119,41 @@ def _create(
     dtype: Any = None,
     enabled: bool = True,
     cache_enabled: bool | None = None,
-    asks: bool | None = None,
+    repeats: tuple[bool, _States] | None = None,
 ) -> None:
     """Notes what a context asks for. That of a GPU is created disabled, so that PyTorch does not look for one."""
     create(context, device_type, dtype, enabled and device_type == "cpu", cache_enabled)
-    if asks is None:
-        asks = bool(enabled) and dtype is not torch.float32
-    context._asks_for_half = asks
-    if device_type == "cuda":
+    states = {}
+    if device_type == "cuda":  # Libraries ask about the type of a tensor's device, which to them is the CPU's.
         context._enabled = bool(enabled)
+        states["cpu"] = context._enabled, context.fast_dtype
+    context._asks_for_half, context._states = repeats or (bool(enabled) and dtype is not torch.float32, states)
 
 
 def _enter(enter: Callable[[Any], Any], context: Any) -> Any:
     _SCOPES.push(getattr(context, "_asks_for_half", context._enabled))
-    if context.device == "cuda":  # Libraries ask about the type of a tensor's device, which to them is the CPU's.
-        context._cpu_state = _swap_state("cpu", context._enabled, context.fast_dtype)
-    return enter(context)
+    result, undo = enter(context), ExitStack()
+    for device_type, state in getattr(context, "_states", {}).items():
+        undo.enter_context(autocast_state(device_type, *state))
+    _SCOPES.contexts.append((context, undo))
+    return result
 
 
 def _leave(leave: Callable[..., Any], context: Any, /, *args: Any) -> Any:
     _SCOPES.pop()
-    if "_cpu_state" in vars(context):
-        _swap_state("cpu", *vars(context).pop("_cpu_state"))
+    if _SCOPES.contexts and _SCOPES.contexts[-1][0] is context:
+        _SCOPES.contexts.pop()[1].close()
     return leave(context, *args)
 
 
 def _recomputation_settings(settings: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Makes activation checkpointing repeat a forward pass with the precision that it has had."""
-    return tuple(of_device and of_device | {"asks": _SCOPES.open[-1]} for of_device in settings(*args, **kwargs))
+    """Makes activation checkpointing repeat a forward pass with the precision and the states that it has had.
+
+    PyTorch would restore only the state for the type of the tensors' device, which to it is the CPU's.
+    """
+    states = {device_type: _state_of(device_type) for device_type in ("cpu", "cuda")}
+    changes = {"enabled": False, "repeats": (_SCOPES.open[-1], states)}
+    return tuple(of_device and of_device | changes for of_device in settings(*args, **kwargs))
 
 
 def _cast_inputs(cast: Callable[..., Any], value: Any, _: str, dtype: torch.dtype) -> Any:
