@@ -97,6 +97,56 @@ def test_script_follows_the_rules():
             assert_follows_the_rules(*Mixed(device).cuda()(torch.randn(4, 4).cuda()))
 
 
+class Writing(nn.Module):
+    """Writes a result that has 16 bits on a GPU, and float32 on the mesh, to 16-bit tensors."""
+
+    def __init__(self):
+        super().__init__()
+        self.layer, self.norm = nn.Linear(4, 4).bfloat16(), nn.BatchNorm1d(4, momentum=1).bfloat16()
+        self.register_buffer("written", torch.zeros(2, 3, 4, dtype=torch.bfloat16))
+
+    def forward(self, x, rows):
+        with torch.autocast("cuda", torch.bfloat16):
+            y = self.layer(x)
+            self.written[0][rows] = y
+            self.written[1].index_add_(0, rows, y)
+            self.norm(y)
+            return self.written[0].lerp(y, 0.5)
+
+    def assert_has_written(self, x):
+        y = F.linear(x, self.layer.weight.float(), self.layer.bias.float())
+        torch.testing.assert_close(self.written, y.expand(2, 3, 4).bfloat16())
+        torch.testing.assert_close(self.norm.running_mean, y.mean(0).bfloat16(), rtol=0.02, atol=0.01)
+
+
+@torch.no_grad()
+def test_script_writes_float32_results_to_16_bit_tensors():
+    model, x = Writing(), torch.randn(3, 4) + 3
+    with on_mesh():
+        assert model.cuda()(x.cuda(), torch.arange(3).cuda()).dtype is torch.float32
+    model.assert_has_written(x)
+
+
+@torch.no_grad()
+@pytest.mark.usefixtures("unquoted")
+def test_traced_function_writes_float32_results_to_16_bit_tensors():
+    def step(x):
+        with torch.no_grad():
+            model(x, torch.arange(3))
+
+    model, x = Writing(), torch.randn(3, 4) + 3
+    idlemesh.loop(step, [x], state=[model]).wait()
+    model.assert_has_written(x)
+
+
+def test_context_in_float32_gives_float32():
+    x = torch.ones(2, 2, dtype=torch.bfloat16)
+    with following_autocast(), OnCPU():
+        for dtype in (torch.bfloat16, torch.float32):
+            with torch.autocast("cuda", dtype):
+                assert (x @ x).dtype is dtype
+
+
 @pytest.mark.parametrize("is_reentrant", [False, True])
 @pytest.mark.parametrize("dtype", [torch.bfloat16, torch.float32])
 def test_checkpointing_repeats_a_pass_with_its_states_and_types(dtype, is_reentrant):

@@ -6,7 +6,8 @@ once for each combination of types, on tensors that claim to be on a GPU and hav
 
 import functools
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Self
 
 import torch
@@ -21,38 +22,125 @@ _PYTHON_MODULES = ("torch.nn.functional", "torch.functional")
 _OPERATOR_NAMES = {"__matmul__": "matmul", "__rmatmul__": "matmul", "__pow__": "pow", "__rpow__": "pow"}
 _OPERATOR_NAMES |= {"__rdiv__": "reciprocal", "__rtruediv__": "reciprocal"}
 _MOVES = ("to", "pin_memory")
+_WITH_STATISTICS = ("batch_norm", "instance_norm")  # Their schemas do not say that they write running statistics.
+_CONVERTIBLE = (torch.float32, *HALVES)
 # PyTorch registers one set of rules for XPU and CUDA. Some operators on CUDA tensors would start a local GPU's driver.
 _GPU = torch.device("xpu", 0)
 
-_widens: dict[tuple[Any, ...], bool] = {}
+_Key = tuple[Any, ...]
+"""A function, with the types and the strings among the arguments of a call."""
+
+_widens: dict[_Key, bool] = {}
+_refuses: dict[_Key, bool] = {}
 
 
 def with_autocast_types(
-    func: Any, args: Sequence[Any], kwargs: dict[str, Any], widen: Callable[[Tensor], Tensor] = Tensor.float
+    func: Any, args: Sequence[Any], kwargs: dict[str, Any], convert: Callable[[Tensor, torch.dtype], Tensor] = Tensor.to
 ) -> tuple[Sequence[Any], dict[str, Any]]:
     """Returns the arguments for a call within autocast.
 
     The 16-bit tensors become float32 if autocast would give that type, or would convert mixed types to a common one.
+
+    The mesh gives float32 for some results that have 16 bits on a GPU, so an operator without a rule can get mixed
+    types too. If it refuses them, they become float32, or take the type of the tensor that it writes. That tensor is
+    never converted, since the write to a copy would be lost.
     """
-    if not _may_have_rule(func) or kwargs.get("out") is not None:
+    if not _may_have_rule(func) and not _schemas_of(func) and func is not Tensor.__setitem__:
         return args, kwargs
-    values = (*args, *kwargs.values())
-    dtypes = [x.dtype for x in tensors_in(values)]
+    tensors = list(tensors_in((*args, *kwargs.values())))
+    dtypes = [x.dtype for x in tensors]
     if not any(dtype in HALVES for dtype in dtypes):
         return args, kwargs
-    key = (func, *dtypes, *(x for x in values if isinstance(x, (torch.dtype, str))))
+    name = _name_of(func)
+    is_mixed = len({dtype for dtype in dtypes if dtype.is_floating_point}) > 1
+    written = _written(name, args, kwargs)
+    # A function that writes a list of tensors has no common type.
+    common: Any = torch.float32 if written is None else getattr(written, "dtype", None)
+    key = (func, common, *dtypes, *(x for x in (*args, *kwargs.values()) if isinstance(x, (torch.dtype, str))))
+    if name.endswith(_WITH_STATISTICS):
+        common, tensors = dtypes[-1], tensors[:1]  # The input takes the type of the parameters.
+    elif written is not None or not _may_have_rule(func) or not _gives_float32(func, args, kwargs, key, is_mixed):
+        if not is_mixed or common not in _CONVERTIBLE:
+            return args, kwargs
+        if func is not Tensor.__setitem__ and not _needs_common_type(func, args, kwargs, key, common):
+            return args, kwargs
+    chosen = {id(x) for x in tensors if x.dtype is not common and x.dtype in _CONVERTIBLE}
+    args, kwargs = tree_map_only(Tensor, lambda x: convert(x, common) if id(x) in chosen else x, (args, kwargs))
+    return args, kwargs
+
+
+def _name_of(func: Any) -> str:
+    name: str = getattr(func, "__name__", "").partition(".")[0]
+    return _OPERATOR_NAMES.get(name, name)
+
+
+def _written(name: str, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    """Returns the argument that a function changes, or None if it has only results."""
+    is_in_place = name == "__setitem__" or name.endswith("_") and not name.endswith("__")
+    return next(iter((*args, *kwargs.values()))) if is_in_place else kwargs.get("out")
+
+
+def _gives_float32(func: Any, args: Sequence[Any], kwargs: dict[str, Any], key: _Key, is_mixed: bool) -> bool:
+    """Reports whether autocast would give float32 for a call, or would convert its mixed types to a common one."""
+    dtype = torch.float16 if torch.float16 in key else torch.bfloat16
+    if torch.get_autocast_dtype("cpu") is torch.float32:  # A GPU's context can have that type.
+        dtype = torch.float32
+    key = (*key, dtype)
     if key not in _widens:
-        is_mixed = len({dtype for dtype in dtypes if dtype.is_floating_point}) > 1
-        calls, results = _try(func, args, kwargs, autocasts=True)
-        has_rule = calls != _try(func, args, kwargs, autocasts=False)[0]
+        calls, results = _try(func, args, kwargs, True, dtype)
+        has_rule = calls != _try(func, args, kwargs, False, dtype)[0]
         if is_mixed:  # A trial without results has needed a kernel that only a real GPU has.
             _widens[key] = has_rule or not results
         else:
             _widens[key] = has_rule and results.isdisjoint(HALVES)
-    if not _widens[key]:
-        return args, kwargs
-    args, kwargs = tree_map_only(Tensor, lambda x: widen(x) if x.dtype in HALVES else x, (args, kwargs))
-    return args, kwargs
+    return _widens[key]
+
+
+def _needs_common_type(func: Any, args: Sequence[Any], kwargs: dict[str, Any], key: _Key, common: torch.dtype) -> bool:
+    """Reports whether an operator refuses a call's mixed types. Only real kernels check that, so it tries the CPU's."""
+    if key not in _refuses:
+        is_random = any(x.name == "generator" for schema in _schemas_of(func) for x in schema.arguments)
+        if is_random or not _schemas_of(func) or _accepts(func, args, kwargs, None):
+            _refuses[key] = False
+        elif _accepts(func, args, kwargs, common):
+            _refuses[key] = True
+    return _refuses.get(key, False)
+
+
+def _accepts(func: Any, args: Sequence[Any], kwargs: dict[str, Any], common: torch.dtype | None) -> bool:
+    """Tries a call on tensors of one element, which have a common type unless that is None."""
+
+    def element(x: Tensor) -> Tensor:
+        return torch.zeros([1] * x.dim(), dtype=common if common and x.dtype in _CONVERTIBLE else x.dtype)
+
+    with _in_plain_pytorch():
+        args, kwargs = tree_map_only(Tensor, element, (args, kwargs))
+        try:
+            func(*args, **kwargs)
+        except Exception:  # noqa: BLE001 - The call itself raises any error that matters.
+            return False
+    return True
+
+
+@contextmanager
+def _in_plain_pytorch() -> Iterator[None]:
+    with torch._C.DisableTorchFunction(), _disable_current_modes(), warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        yield
+
+
+@functools.lru_cache(maxsize=4096)
+def _schemas_of(func: Any) -> list[Any]:
+    """Returns the schemas of the operators that a function stands for. A move between devices has none."""
+    name = _name_of(func)
+    if name.startswith("__") or name in _MOVES:
+        return []
+    schemas = torch._C._jit_get_schemas_for_operator(f"aten::{name}")
+    return [schema for schema in schemas if torch._C._dispatch_has_kernel(_operator_of(schema))]
+
+
+def _operator_of(schema: Any) -> str:
+    return f"{schema.name}.{schema.overload_name}".rstrip(".")
 
 
 @functools.lru_cache(maxsize=4096)
@@ -60,28 +148,23 @@ def _may_have_rule(func: Any) -> bool:
     """Reports whether a function is an operator with a rule, or is composed of other operators."""
     if getattr(func, "__module__", None) in _PYTHON_MODULES:
         return True
-    name = getattr(func, "__name__", "").partition(".")[0]
-    name = _OPERATOR_NAMES.get(name, name)
-    if name.startswith("__") or name in _MOVES:
-        return False
     return any(
-        torch._C._dispatch_has_kernel(operator) and torch._C._dispatch_has_kernel_for_dispatch_key(operator, key)
-        for schema in torch._C._jit_get_schemas_for_operator(f"aten::{name}")
-        for operator in [f"{schema.name}.{schema.overload_name}".rstrip(".")]
+        torch._C._dispatch_has_kernel_for_dispatch_key(_operator_of(schema), key)
+        for schema in _schemas_of(func)
         for key in ("AutocastXPU", "CompositeImplicitAutograd")
     )
 
 
-def _try(func: Any, args: Sequence[Any], kwargs: dict[str, Any], autocasts: bool) -> tuple[list[Any], set[torch.dtype]]:
+def _try(
+    func: Any, args: Sequence[Any], kwargs: dict[str, Any], autocasts: bool, dtype: torch.dtype
+) -> tuple[list[Any], set[torch.dtype]]:
     """Returns the operators that a call would run on a GPU with their types, and the types of its results."""
     calls: list[Any] = []
-    dtype = torch.float16 if torch.float16 in _dtypes_in((args, kwargs)) else torch.bfloat16
 
     def probe(x: Tensor) -> _Probe:
         return _Probe(torch.empty(x.shape, dtype=x.dtype, device="meta"), calls)
 
-    with torch._C.DisableTorchFunction(), _disable_current_modes(), warnings.catch_warnings():
-        warnings.simplefilter("ignore")
+    with _in_plain_pytorch():
         args, kwargs = tree_map_only(Tensor, probe, (args, kwargs))
         try:
             with autocast_state(_GPU.type, autocasts, dtype):

@@ -88,8 +88,11 @@ class OnCPU(TorchFunctionMode):
         is_autocast = torch._C._is_any_autocast_enabled()
         with torch._C._DisableAutocast():
             if is_autocast:
-                args, kwargs = with_autocast_types(func, args, kwargs, lambda x: self.call(Tensor.float, [x], {}))
+                args, kwargs = with_autocast_types(func, args, kwargs, self._convert)
             return self.call(func, args, kwargs)
+
+    def _convert(self, x: Tensor, dtype: torch.dtype) -> Any:
+        return self.call(Tensor.to, [x, dtype], {})
 
     def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         return func(*args, **kwargs)
