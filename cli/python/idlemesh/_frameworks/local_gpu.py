@@ -233,7 +233,7 @@ def _compile(model: Any = None, **options: Any) -> Any:
     if model is None:
         return functools.partial(_compile, **options)
     if isinstance(model, torch.nn.Module) and not options.get("disable"):
-        return torch.compiler.disable(model)  # type: ignore[no-untyped-call]
+        return torch.compiler.disable(model)
     return model
 
 
