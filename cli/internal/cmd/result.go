@@ -118,7 +118,7 @@ func (x *taskOutcome) prove(ctx context.Context, cl *client.Client) (err error) 
 }
 
 func (o outcome) state() string {
-	if s := term.JobState(o.info); s != "done" || o.failure() == nil {
+	if s := term.JobState(o.info); s != "done" || o.failure() == nil || o.isStoppedByOperator() {
 		return s
 	}
 	if o.info.Reason == record.ByTenant && !o.info.Stopped() { // The job is a model's replica.
@@ -127,10 +127,16 @@ func (o outcome) state() string {
 	return "failed"
 }
 
+func (o outcome) isStoppedByOperator() bool { return o.info.Stopped() && o.info.OperatorNote() != "" }
+
 // failure returns the error that the command exits with, or nil if the job succeeded.
 func (o outcome) failure() error {
 	id := o.info.Job.JobID()
-	if term.IsRefuted(o.info) || o.info.OperatorNote() != "" && !o.info.Stopped() { // That is why its task was cancelled.
+	if o.isStoppedByOperator() { // Its owner has not asked for that, and a script must not take the work for complete.
+		return &term.Refusal{Status: 4, Text: id + ": " + o.info.OperatorNote(),
+			Next: "meshctl job result " + id + " --output-dir DIR saves its work so far"}
+	}
+	if term.IsRefuted(o.info) || o.info.OperatorNote() != "" { // That is why its task was cancelled.
 		return fmt.Errorf("%s: %w", id, o.info.Err)
 	}
 	for _, x := range o.tasks {
