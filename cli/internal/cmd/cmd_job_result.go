@@ -61,7 +61,7 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	}
 	dir := c.String("output-dir")
 	if dir != "" {
-		if dir, err = t.save(ctx, cl, o, dir, nil); err != nil {
+		if dir, err = t.save(ctx, c, cl, o, dir, nil); err != nil {
 			return err
 		}
 	}

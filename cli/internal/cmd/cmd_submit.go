@@ -90,9 +90,13 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
+	read := findReadResults(s.LocalSources(s.settings))
 	admitted, err := t.send(ctx, cl, scr, s)
 	if err != nil {
 		return err
+	}
+	if err := read.store(c, admitted.Ref); err != nil {
+		t.State("warning", "saving this job beside its inputs will move them aside: "+err.Error())
 	}
 	if c.Bool("detach") {
 		return t.showAdmitted(c, admitted)

@@ -228,7 +228,7 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 	}
 	if dir != "" {
 		var err error
-		dir, err = t.save(ctx, cl, o, dir, w.settings)
+		dir, err = t.save(ctx, c, cl, o, dir, w.settings)
 		if unsaved = cmp.Or(unsaved, err); unsaved != nil {
 			dir = ""
 		}

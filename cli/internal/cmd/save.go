@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/urfave/cli/v2"
 	"golang.org/x/text/unicode/norm"
 
 	"idlemesh/cli/internal/jobspec"
@@ -33,13 +33,11 @@ const (
 // The save method writes outputs, receipts, proofs and job.yaml under dir, and returns the directory that has them.
 // If one file cannot be written, the remaining files are still saved.
 func (t commands) save(
-	ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting,
+	ctx context.Context, c *cli.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting,
 ) (string, error) {
 	out, err := openOutputDir(ctx, dir, savedJob{
 		id: o.info.Job.JobID(), hasFailed: o.failure() != nil, taken: o.topLevelOutputs(),
-		inputsAmong: func(dir fs.FS, names []string) map[string]bool {
-			return inputsAmong(ctx, cl, o.info.Terms, dir, names)
-		},
+		read: loadReadResults(c, o.info.Job),
 	})
 	if err != nil {
 		return "", saveError(o, []error{err})

@@ -61,8 +61,7 @@ type savedJob struct {
 	id        string
 	hasFailed bool
 	taken     map[string]bool // the first elements of its paths
-	// inputsAmong returns those of the previous job's results that this job has read.
-	inputsAmong func(dir fs.FS, names []string) map[string]bool
+	read      readResults
 }
 
 // openOutputDir prepares a directory for a job, and waits while another process saves into it. A failed job gets a
@@ -118,13 +117,8 @@ func (d *outputDir) isEmpty() bool {
 // moveResults moves the previous job's results aside with their index. Those that the new job has read stay, and
 // count as the user's own files from then on.
 func (d *outputDir) moveResults(earlier outputIndex, job savedJob) error {
-	names := slices.Sorted(maps.Keys(earlier.Files))
-	if len(names) == 0 {
-		return nil
-	}
-	read := job.inputsAmong(d.root.FS(), names)
-	for _, name := range names {
-		if read[name] && name != jobFileName {
+	for _, name := range slices.Sorted(maps.Keys(earlier.Files)) {
+		if name != jobFileName && job.read.has(filepath.Join(d.root.Name(), name)) {
 			delete(earlier.Files, name)
 		} else if err := d.moveResult(name); err != nil {
 			return err

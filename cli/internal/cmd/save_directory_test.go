@@ -13,27 +13,15 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/fstest"
 
 	"pgregory.net/rapid"
-
-	"idlemesh/ledger/record"
-	"idlemesh/mesh/blob"
 )
 
 type fatalf interface{ Fatalf(string, ...any) }
 
 // saveFiles saves some texts as a job's outputs.
 func saveFiles(t fatalf, dir, job string, files map[string]string) {
-	saveJob(t, dir, savedJob{id: job, inputsAmong: reading()}, files)
-}
-
-func reading(inputs ...string) func(fs.FS, []string) map[string]bool {
-	read := map[string]bool{}
-	for _, name := range inputs {
-		read[name] = true
-	}
-	return func(fs.FS, []string) map[string]bool { return read }
+	saveJob(t, dir, savedJob{id: job}, files)
 }
 
 func saveJob(t fatalf, dir string, job savedJob, files map[string]string) {
@@ -91,7 +79,8 @@ func TestEarlierResultsAndFilesInTheWayMoveAside(t *testing.T) {
 func TestInputsStayAndAFailedJobDisplacesNothing(t *testing.T) {
 	dir := t.TempDir()
 	saveFiles(t, dir, "train", map[string]string{"model": "weights", "log": "losses"})
-	saveJob(t, dir, savedJob{id: "test", inputsAmong: reading("model")}, map[string]string{"score": "good"})
+	read := findReadResults(map[string][]string{filepath.Join(dir, "model"): nil})
+	saveJob(t, dir, savedJob{id: "test", read: read}, map[string]string{"score": "good"})
 	saveJob(t, dir, savedJob{id: "bad", hasFailed: true}, map[string]string{"score": "half"})
 	want := map[string]string{"model": "weights", "score": "good", "earlier-1/log": "losses", "failed-bad/score": "half"}
 	if got := textsIn(dir); !maps.Equal(got, want) {
@@ -99,17 +88,23 @@ func TestInputsStayAndAFailedJobDisplacesNothing(t *testing.T) {
 	}
 }
 
-func TestInputDirectoryIsRecognisedByItsContent(t *testing.T) {
-	tree := record.Tree{Files: []record.TreeFile{{Path: "a", Size: 1}, {Path: "b/c", Offset: 1, Size: 1}}}
-	packs := []record.Blob{{Ref: blob.Sum([]byte("12")), Size: 2}}
-	dir := fstest.MapFS{
-		"same/a": {Data: []byte("1")}, "same/b/c": {Data: []byte("2")},
-		"other/a": {Data: []byte("1")}, "other/b/c": {Data: []byte("3")},
+func TestOnlyResultsThatTheJobHasReadStay(t *testing.T) {
+	dir, copied := t.TempDir(), filepath.Join(t.TempDir(), "copy")
+	os.WriteFile(copied, []byte("same"), 0o666)
+	saveFiles(t, dir, "first", map[string]string{
+		"copy": "same", "empty": "", "changed": "old", "d/sent": "same", "d/skipped": "same",
+	})
+	read := findReadResults(map[string][]string{
+		copied: nil, filepath.Join(dir, "empty"): nil, filepath.Join(dir, "changed"): nil, filepath.Join(dir, "d"): {"sent"},
+	})
+	saveFiles(t, dir, "first", map[string]string{"changed": "later"})
+	saveJob(t, dir, savedJob{id: "second", read: read}, nil)
+	want := map[string]string{
+		"empty": "", "d/sent": "same",
+		"earlier-1/copy": "same", "earlier-1/changed": "later", "earlier-1/d/skipped": "same",
 	}
-	for parent, want := range map[string]string{"same": "[same/a same/b/c]", "other": "[]", ".": "[]"} {
-		if got := fmt.Sprint(filesOfTree(tree, packs, dir, parent)); got != want {
-			t.Errorf("%s: got %s, want %s", parent, got, want)
-		}
+	if got := textsIn(dir); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

@@ -1,97 +1,106 @@
 package cmd
 
 import (
-	"bytes"
-	"context"
-	"io"
+	"encoding/json"
 	"io/fs"
-	"path"
+	"os"
+	"path/filepath"
 
-	"lukechampine.com/blake3"
+	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/localnode"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/blob"
-	"idlemesh/mesh/client"
 )
 
-// inputsAmong returns those of some files in a directory that a job has had as inputs, alone or with their directory.
-// It goes by their content, because `job result` does not know the paths that were given to `submit`. A job whose body
-// has been erased has no inputs.
-func inputsAmong(ctx context.Context, cl *client.Client, job record.Job, dir fs.FS, names []string) map[string]bool {
-	read := map[string]bool{}
-	body, err := cl.Body(ctx, job)
-	if err != nil {
-		return read
-	}
-	parents := map[string]bool{}
-	for _, name := range names {
-		for parent := path.Dir(name); !parents[parent]; parent = path.Dir(parent) {
-			parents[parent] = true
-		}
-	}
-	for _, in := range append(body.Inputs, record.Input{Blob: body.Module}) {
-		if !in.Dir {
-			for _, name := range names {
-				read[name] = read[name] || hasSize(dir, name, in.Blob.Size) && isContentOf(in.Blob, dir, name)
-			}
+// readResults holds the files in output directories that a job has read, by their paths without links. The home keeps
+// it, because the job's body has no paths, and another command than `submit` may save the job.
+type readResults map[string]fileVersion
+
+// A fileVersion tells a file from one that has replaced it.
+type fileVersion struct {
+	Size     int64 `json:"size"`
+	Modified int64 `json:"modified"`
+}
+
+func versionOf(info fs.FileInfo) fileVersion {
+	return fileVersion{info.Size(), info.ModTime().UnixNano()}
+}
+
+// findReadResults returns the files of those sources that are at or below an output directory. A source is the path of
+// a file, or that of a directory with the members that are sent.
+func findReadResults(sources map[string][]string) readResults {
+	read := readResults{}
+	for source, members := range sources {
+		if source = realPath(source); source == "" || !isInOutputDir(source) {
 			continue
 		}
-		var encoded bytes.Buffer
-		var tree record.Tree
-		if cl.Preview(ctx, in.Blob, 0, &encoded, nil) != nil || record.Decode(encoded.Bytes(), &tree) != nil {
-			continue
-		}
-		for parent := range parents {
-			for _, name := range filesOfTree(tree, in.Packs, dir, parent) {
-				read[name] = true
+		for _, member := range append(members, ".") {
+			file := realPath(filepath.Join(source, member))
+			if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
+				read[file] = versionOf(info)
 			}
 		}
 	}
 	return read
 }
 
-// filesOfTree returns the paths of an input directory's files if a subdirectory has them all, and otherwise nil.
-func filesOfTree(tree record.Tree, packs []record.Blob, dir fs.FS, parent string) (names []string) {
-	byPack := map[uint32][]string{}
-	for _, f := range tree.Files {
-		name := path.Join(parent, f.Path)
-		if !hasSize(dir, name, f.Size) {
-			return nil
-		}
-		names = append(names, name)
-		byPack[f.Pack] = append(byPack[f.Pack], name)
+// realPath returns an absolute path without links, or "" if there is no such file.
+func realPath(path string) string {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return ""
 	}
-	for i, pack := range packs {
-		if pack.Size > 0 && !isContentOf(pack, dir, byPack[uint32(i)]...) {
-			return nil
-		}
-	}
-	return names
+	path, _ = filepath.EvalSymlinks(path)
+	return path
 }
 
-func hasSize(dir fs.FS, name string, size uint64) bool {
-	info, err := fs.Stat(dir, name)
-	return err == nil && info.Mode().IsRegular() && uint64(info.Size()) == size
+func isInOutputDir(path string) bool {
+	if _, err := os.Lstat(filepath.Join(path, indexName)); err == nil {
+		return true
+	}
+	parent := filepath.Dir(path)
+	return parent != path && isInOutputDir(parent)
 }
 
-// isContentOf reports whether a blob is the concatenation of some files, and is not empty.
-func isContentOf(b record.Blob, dir fs.FS, names ...string) bool {
-	const keySize = 32
-	hash := blake3.New(len(b.Ref), nil)
-	var w io.Writer = hash
-	if len(b.Key) == keySize {
-		w = blob.Encrypt([keySize]byte(b.Key), hash)
+// has reports whether the job has read a file in its present version.
+func (r readResults) has(path string) bool {
+	if len(r) == 0 {
+		return false
 	}
-	for _, name := range names {
-		f, err := dir.Open(name)
-		if err != nil {
-			return false
-		}
-		_, err = io.Copy(w, f)
-		f.Close()
-		if err != nil {
-			return false
-		}
+	version, wasRead := r[realPath(path)]
+	info, err := os.Stat(path)
+	return wasRead && err == nil && versionOf(info) == version
+}
+
+func readResultsPath(c *cli.Context, job record.Ref) (string, error) {
+	home, err := localnode.Home(c)
+	return filepath.Join(home, "read-results", job.String()), err
+}
+
+// store writes r to the home, unless it is empty.
+func (r readResults) store(c *cli.Context, job record.Ref) error {
+	if len(r) == 0 {
+		return nil
 	}
-	return b.Size > 0 && record.Ref(hash.Sum(nil)) == b.Ref
+	path, err := readResultsPath(c, job)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, text, 0o600)
+}
+
+// loadReadResults returns what `submit` has stored for a job. For most jobs that is nothing.
+func loadReadResults(c *cli.Context, job record.Ref) (r readResults) {
+	if path, err := readResultsPath(c, job); err == nil {
+		text, _ := os.ReadFile(path)
+		_ = json.Unmarshal(text, &r) // Without the record, all earlier results move aside, and a notice says so.
+	}
+	return r
 }
