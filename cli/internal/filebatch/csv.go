@@ -67,6 +67,9 @@ func openTable(text, column string, isTSV bool) (t table, err error) {
 			t.header, err = h, failed
 		}
 	}
+	if err == nil && len(t.names) == 1 {
+		err = t.refuseTitle(separators, column)
+	}
 	t.Separator = t.separator
 	for err == nil && t.Line < t.line {
 		_, err = t.Next()
@@ -84,6 +87,34 @@ func openTable(text, column string, isTSV bool) (t table, err error) {
 		t.IsUnquoted, err = t.isUnquoted(strings.Join(parts[t.Line:], ""))
 	}
 	return t, err
+}
+
+// refuseTitle fails if a header with one name may be a title, because the header of a wider table follows it. That is a
+// row which names the column too, above rows that mostly fit it.
+func (t table) refuseTitle(separators, column string) error {
+	const sampledRows = 20
+	for _, separator := range separators {
+		rows := t.Preview(separator, textfile.MaxTitleRows+1+sampledRows)
+		for i, r := range rows[:min(len(rows), textfile.MaxTitleRows+1)] {
+			_, err := findColumn(r.Filled(), column)
+			if r.Line > t.line && !errors.Is(err, errNoColumn) && mostlyFit(rows[i+1:], len(r.Filled())) {
+				return fmt.Errorf("line %d may be a title above the header on line %d, or the header of a single column; "+
+					"remove the title, or put the text on line %[2]d in quotes", t.line, r.Line)
+			}
+		}
+	}
+	return nil
+}
+
+// mostlyFit reports whether at least half of some rows have several cells, and no more than a header's names.
+func mostlyFit(rows []textfile.Row, names int) bool {
+	fitting := 0
+	for _, r := range rows {
+		if len(r.Cells) > 1 && len(r.Filled()) <= names {
+			fitting++
+		}
+	}
+	return names > 1 && fitting > 0 && 2*fitting >= len(rows)
 }
 
 // isUnquoted reports whether the quotes in the rows of a TSV file are ordinary characters. Some programs quote its
