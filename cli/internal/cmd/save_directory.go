@@ -25,7 +25,8 @@ import (
 )
 
 // indexName is the file in an output directory that lists the latest job's results there. Whoever saves into the
-// directory holds a lock on it, so it is rewritten in place and never renamed.
+// directory holds a lock on it, so it is rewritten in place and never renamed. During a save, it grows by an
+// outputIndex for each file, so that the next job moves those files aside even if the process is killed.
 const indexName = ".outputs.json"
 
 type outputIndex struct {
@@ -80,10 +81,14 @@ func openOutputDir(ctx context.Context, dir string, job savedJob) (*outputDir, e
 		job.hasFailed = false
 		return openOutputDir(ctx, filepath.Join(dir, "failed-"+job.id), job)
 	default:
-		if err := d.moveResults(earlier, job); err != nil {
-			d.release()
-			return nil, term.PlainError(err)
-		}
+		err = d.moveResults(earlier, job)
+	}
+	if err == nil {
+		err = d.rewriteIndex()
+	}
+	if err != nil {
+		d.release()
+		return nil, term.PlainError(err)
 	}
 	return d, nil
 }
@@ -105,7 +110,9 @@ func lockOutputDir(ctx context.Context, dir string) (d *outputDir, earlier outpu
 		d.release()
 		return nil, earlier, err
 	}
-	_ = json.NewDecoder(d.indexFile).Decode(&earlier) // A damaged index lists nothing, so only files in the way move.
+	// A damaged index lists nothing, so only files in the way move.
+	for decoder := json.NewDecoder(d.indexFile); decoder.Decode(&earlier) == nil; {
+	}
 	return d, earlier, nil
 }
 
@@ -210,7 +217,7 @@ func (d *outputDir) write(name string, mode fs.FileMode, fill func(io.Writer) er
 		return err
 	}
 	d.index.Files[name] = sum
-	return nil
+	return json.NewEncoder(d.indexFile).Encode(outputIndex{d.index.Job, map[string]string{name: sum}})
 }
 
 // writeTemporary fills a new file. Its name is random, because one derived from an output's could be taken or too long.
@@ -262,11 +269,19 @@ func (d *outputDir) makeParents(dir string) error {
 // close writes the index, and releases the directory.
 func (d *outputDir) close() error {
 	defer d.release()
+	return d.rewriteIndex()
+}
+
+// rewriteIndex replaces the content of the index, and leaves the file's offset at its end.
+func (d *outputDir) rewriteIndex() error {
 	text, err := json.Marshal(d.index)
 	if err != nil {
 		return err
 	}
-	n, err := d.indexFile.WriteAt(append(text, '\n'), 0)
+	if _, err := d.indexFile.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	n, err := d.indexFile.Write(append(text, '\n'))
 	return cmp.Or(err, d.indexFile.Truncate(int64(n)))
 }
 

@@ -108,6 +108,22 @@ func TestOnlyResultsThatTheJobHasReadStay(t *testing.T) {
 	}
 }
 
+func TestFilesOfAKilledSaveMoveAsideToo(t *testing.T) {
+	dir := t.TempDir()
+	saveFiles(t, dir, "first", map[string]string{"a": "1"})
+	d, err := openOutputDir(t.Context(), dir, savedJob{id: "killed"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.write("b", 0o666, func(io.Writer) error { return nil })
+	d.release()
+	saveFiles(t, dir, "third", map[string]string{"c": "3"})
+	want := map[string]string{"earlier-1/a": "1", "earlier-2/b": "", "c": "3"}
+	if got := textsIn(dir); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 // Each save opens the index anew, so the lock excludes goroutines just as it does processes.
 func TestSimultaneousSavesDoNotMix(t *testing.T) {
 	const jobs = 4
