@@ -72,7 +72,7 @@ func (in Input) List() (Listing, error) {
 		err = l.addLinks()
 	}
 	for _, p := range l.skip {
-		err = cmp.Or(err, p.refuseMissed(top, l.Files))
+		err = cmp.Or(err, p.refuseMissed(top, l.Files), p.refuseList(l.Files))
 	}
 	if err == nil {
 		err = l.refuseUndecided()

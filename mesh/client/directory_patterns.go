@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"unicode"
 )
 
 // A pattern is an element of Input.Send or Input.Skip, split at its slashes. It has the syntax of .gitignore, without
@@ -17,9 +19,12 @@ type pattern struct {
 	elements    []string
 	isLiteral   bool // It has neither * nor ?, so it may be a name, even with brackets.
 	isDirectory bool // It ends with a slash, so it matches no regular file.
+	hasMatched  *atomic.Bool
 }
 
 type patterns []pattern
+
+const onePatternEach = "repeat the option for each pattern, or write a list in a job file"
 
 func parsePatterns(texts []string) (all patterns, _ error) {
 	for _, text := range texts {
@@ -31,12 +36,15 @@ func parsePatterns(texts []string) (all patterns, _ error) {
 			return nil, fmt.Errorf("invalid pattern %q: make an exception to --skip with --send and a name, "+
 				"or start with ./ if the ! is part of a name", text)
 		}
+		if strings.Contains(text, "\n") {
+			return nil, fmt.Errorf("invalid pattern %q: it has a line break; %s", text, onePatternEach)
+		}
 		elements := strings.Split(path.Clean("/" + text)[1:], "/")
 		if !strings.Contains(strings.TrimSuffix(text, "/"), "/") {
 			elements = []string{"**", elements[0]}
 		}
 		all = append(all, pattern{
-			text: text, elements: elements,
+			text: text, elements: elements, hasMatched: new(atomic.Bool),
 			isLiteral: !strings.ContainsAny(text, "*?"), isDirectory: strings.HasSuffix(text, "/"),
 		})
 	}
@@ -62,7 +70,11 @@ func (all patterns) nameBelow(dir string) bool {
 }
 
 func (p pattern) matches(m member, match func(element, name string) bool) bool {
-	return !(p.isDirectory && m.isRegular) && matchElements(p.elements, m.name, match)
+	if p.isDirectory && m.isRegular || !matchElements(p.elements, m.name, match) {
+		return false
+	}
+	p.hasMatched.Store(true)
+	return true
 }
 
 // matchGlob reports whether a name equals an element of a pattern, as a[1].csv may, or matches it.
@@ -92,16 +104,44 @@ func (p pattern) refuseMissed(top fs.FileInfo, files []File) error {
 	if elements == nil || slices.Equal(elements, p.elements) {
 		return nil
 	}
+	if name := firstMatch(elements, files); name != "" {
+		return fmt.Errorf("--skip %s would not leave out %s, because a pattern starts at the top of each input; "+
+			"write /%s to leave it out, or **/%s to keep it",
+			p.text, name, path.Join(elements...), path.Join(p.elements...))
+	}
+	return nil
+}
+
+// refuseList fails if a pattern of Skip has matched nothing, but would leave out files if it were read as a list. Many
+// names have spaces, so without a comma each of its words must match.
+func (p pattern) refuseList(files []File) error {
+	words := strings.FieldsFunc(p.text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	parts, err := parsePatterns(words)
+	if p.hasMatched.Load() || len(words) < 2 || err != nil {
+		return nil
+	}
+	var missed []string
+	for _, part := range parts {
+		if name := firstMatch(part.elements, files); name != "" {
+			missed = append(missed, name)
+		}
+	}
+	if len(missed) == len(parts) || missed != nil && strings.Contains(p.text, ",") {
+		return fmt.Errorf("--skip %q is one pattern, and would not leave out %s; %s", p.text, missed[0], onePatternEach)
+	}
+	return nil
+}
+
+// firstMatch returns the first of some files, or of the directories above them, that a pattern matches, or "".
+func firstMatch(elements []string, files []File) string {
 	for _, f := range files {
 		for name := f.Path; name != "."; name = path.Dir(name) {
 			if matchElements(elements, name, matchGlob) {
-				return fmt.Errorf("--skip %s would not leave out %s, because a pattern starts at the top of each input; "+
-					"write /%s to leave it out, or **/%s to keep it",
-					p.text, name, path.Join(elements...), path.Join(p.elements...))
+				return name
 			}
 		}
 	}
-	return nil
+	return ""
 }
 
 // pathBelow returns the elements of a path on disk that follow a directory, or nil if it does not lead through that.

@@ -261,6 +261,22 @@ func TestSkipThatIsAPathFromTheWorkingDirectoryIsRefused(t *testing.T) {
 	}
 }
 
+func TestSkipThatIsAListIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"private/a", "b.log", "old private/c", "x,b.log"} {
+		plant(t, dir, name, "")
+	}
+	for pattern, isRefused := range map[string]bool{
+		"private\n*.log\n": true, "private\n": true, "private,*.log": true, "gone, private": true, "private *.log": true,
+		"old private": false, "x,b.log": false, "gone,lost": false, "new private": false,
+	} {
+		_, err := client.Input{Dir: os.DirFS(dir), Skip: []string{pattern}}.List()
+		if isRefused != (err != nil) {
+			t.Errorf("%q: got %v", pattern, err)
+		}
+	}
+}
+
 func TestCredentialsAreFoundByTheirContent(t *testing.T) {
 	der, key := privateKey()
 	word := func(n int) string { return strings.Repeat("a", n) }
