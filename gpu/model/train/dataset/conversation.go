@@ -86,12 +86,14 @@ type Encoder struct {
 
 	tokenizer *tokenizer.Tokenizer
 	template  chattemplate.Template
+	members   map[string]bool // the keys of messages that the template may read
 	length    int
 }
 
 // NewEncoder returns an encoder for sequences of up to length tokens.
 func NewEncoder(t *tokenizer.Tokenizer, length int) *Encoder {
-	return &Encoder{tokenizer: t, template: chattemplate.New(t), length: length}
+	members := membersIn(t.Template + " " + t.ToolTemplate)
+	return &Encoder{tokenizer: t, template: chattemplate.New(t), members: members, length: length}
 }
 
 // Sequences returns the training sequences of an example, or none if truncation leaves it without a target. In a

@@ -109,6 +109,12 @@ func parseFields(line []byte, fields map[string]json.RawMessage, nullPrompt bool
 		return e, errors.New(`"prompt" and "completion" must be strings`)
 	}
 	keys := slices.Sorted(maps.Keys(fields))
+	for _, name := range []string{"prompt", "completion"} {
+		spellings := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !strings.EqualFold(key, name) })
+		if len(spellings) > 1 {
+			return e, fmt.Errorf("the keys %q differ only in case; keep one", spellings)
+		}
+	}
 	if e.Completion == "" {
 		return e, fmt.Errorf("no completion among the keys %.40q; %s", keys[:min(len(keys), 8)], formats)
 	}

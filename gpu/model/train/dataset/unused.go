@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"encoding/json/jsontext"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -30,7 +31,7 @@ type unusedKey struct {
 	isContent bool
 }
 
-// contentKeys are where common formats keep a part of the example itself, so even a short text there is no label.
+// contentKeys are where common formats keep a part of the example itself, so no text or number there is a label.
 var contentKeys = []string{
 	"system", "instruction", "input", "context", "question", "history", "prompt", "tools", "chosen", "rejected",
 	"choices", "options", "messages.tool_calls", "messages.reasoning_content", "messages.reasoning", "messages.thinking",
@@ -41,7 +42,7 @@ func classify(unused []string, fields map[string]json.RawMessage) (keys []unused
 	var used []string
 	for name, value := range fields {
 		if !slices.Contains(unused, name) {
-			used = append(used, stringsIn(value)...)
+			used = append(used, textsIn(value, false)...)
 		}
 	}
 	for _, name := range unused {
@@ -53,7 +54,7 @@ func classify(unused []string, fields map[string]json.RawMessage) (keys []unused
 // hasContent reports whether a key's value has a text that is neither a label nor a part of the used ones.
 func hasContent(key string, value json.RawMessage, used []string) bool {
 	mayBeLabel := !slices.Contains(contentKeys, strings.ToLower(key))
-	return slices.ContainsFunc(stringsIn(value), func(text string) bool {
+	return slices.ContainsFunc(textsIn(value, !mayBeLabel), func(text string) bool {
 		text = strings.TrimSpace(text)
 		if isLabel(text) { // So short a text may occur in another by chance.
 			return text != "" && !mayBeLabel && !slices.Contains(used, text)
@@ -71,12 +72,13 @@ func isLabel(text string) bool {
 	return len(text) <= maxLabelBytes && len(strings.Fields(text)) <= maxWords
 }
 
-// stringsIn returns the strings in a JSON value, without the names of its members.
-func stringsIn(value json.RawMessage) (texts []string) {
+// textsIn returns the strings in a JSON value, and perhaps its numbers, without the names of its members.
+func textsIn(value json.RawMessage, withNumbers bool) (texts []string) {
 	d := jsontext.NewDecoder(bytes.NewBuffer(value))
 	for token, err := d.ReadToken(); err == nil; token, err = d.ReadToken() {
 		parent, position := d.StackIndex(d.StackDepth())
-		if token.Kind() == jsontext.KindString && (parent != jsontext.KindBeginObject || position%2 == 0) {
+		isText := token.Kind() == jsontext.KindString || withNumbers && token.Kind() == jsontext.KindNumber
+		if isText && (parent != jsontext.KindBeginObject || position%2 == 0) {
 			texts = append(texts, token.String())
 		}
 	}
@@ -113,25 +115,36 @@ func (e *Encoder) unused(example Example) (keys []unusedKey) {
 	if p := example.pair; p != nil {
 		chats = []*conversation{p[0].chat, p[1].chat}
 	}
-	isMentioned := func(key string) bool {
-		return strings.Contains(e.tokenizer.Template, key) || strings.Contains(e.tokenizer.ToolTemplate, key)
-	}
+	usesTools := strings.Contains(e.tokenizer.Template, "tools") || strings.Contains(e.tokenizer.ToolTemplate, "tools")
 	for _, c := range chats {
 		if c == nil {
 			continue
 		}
-		if c.tools != nil && !isMentioned("tools") {
+		if c.tools != nil && !usesTools {
 			keys = append(keys, unusedKey{"tools", true})
 		}
 		for _, m := range c.messages {
 			for key, value := range m {
-				if key != "role" && key != "content" && key != "weight" && string(value) != "null" && !isMentioned(key) {
+				if key != "role" && key != "content" && key != "weight" && string(value) != "null" && !e.members[key] {
 					keys = append(keys, unusedKey{"messages." + key, hasContent("messages."+key, value, nil)})
 				}
 			}
 		}
 	}
 	return keys
+}
+
+// memberPattern matches the ways in which a template names a key of a message: m.key, m['key'] and "key" in m.
+var memberPattern = regexp.MustCompile(`\.(\w+)|['"]([\w-]+)['"]`)
+
+// membersIn returns the keys that a chat template may read. Only whole names count, because a template that reads
+// reasoning_content drops a message's reasoning.
+func membersIn(template string) map[string]bool {
+	members := map[string]bool{}
+	for _, match := range memberPattern.FindAllStringSubmatch(template, -1) {
+		members[match[1]+match[2]] = true
+	}
+	return members
 }
 
 // omits reports whether a line's prompt is a text that would be lost, because the pair's own conversations replace it

@@ -30,3 +30,38 @@ func TestUnusedKeysAreNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestContentThatWouldBeLostIsFound(t *testing.T) {
+	// Qwen 3's template has these names, which contain "reasoning" and "thinking".
+	const template = `{{ m.reasoning_content }}{{ m['name'] }}{% if enable_thinking %}the context{% endif %}`
+	encoder := dataset.NewEncoder(&tokenizer.Tokenizer{Template: template}, 8)
+	chat := func(keys string) string {
+		return `{"messages":[{"role":"user","content":"a"},{"role":"assistant","content":"b",` + keys + `}]}`
+	}
+	for line, want := range map[string]string{
+		chat(`"reasoning_content":"r","name":"n"`):                 "",
+		chat(`"reasoning":"r","thinking":"t"`):                     "messages.reasoning messages.thinking",
+		chat(`"context":"It is a long story."`):                    "messages.context",
+		`{"prompt":"a","completion":"b","choices":[12,15],"id":7}`: "choices",
+		`{"prompt":"a","completion":"b","input":{"t":20}}`:         "input",
+		`{"prompt":"7","completion":"b","input":7,"context":[]}`:   "",
+	} {
+		all, err := dataset.Read(strings.NewReader(line))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(encoder.UnusedContent(all[0]), " "); got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}
+
+func TestKeysThatDifferOnlyInCaseAreRefused(t *testing.T) {
+	for _, line := range []string{
+		`{"Prompt":"a","prompt":"b","completion":"c"}`, `{"prompt":"a","completion":"b","Completion":"c"}`,
+	} {
+		if _, err := dataset.Read(strings.NewReader(line)); err == nil {
+			t.Errorf("%s is accepted", line)
+		}
+	}
+}
