@@ -82,10 +82,13 @@ func isNeutral(name string, value json.RawMessage, neutral []string) bool {
 		return false
 	}
 	text := string(encode(v))
-	if text == "false" { // False switches a feature off, except for these two that are on by default.
-		return name != "enable_thinking" && name != "think"
+	switch text {
+	case "false": // False switches a feature off, but thinking is on by default.
+		return name != "enable_thinking" && name != "think" && name != "thinking"
+	case "{}": // These two ask for a search with default options, and for any JSON.
+		return name != "web_search_options" && name != "json_schema"
 	}
-	return slices.Contains(neutral, text) || slices.Contains([]string{"null", "[]", "{}", `""`}, text)
+	return slices.Contains(neutral, text) || slices.Contains([]string{"null", "[]", `""`}, text)
 }
 
 // The guided type holds the fields that constrain chat and text completions, as OpenAI and vLLM name them.

@@ -53,6 +53,14 @@ func TestSomeFieldsAreAcceptedOnlyWithANeutralValue(t *testing.T) {
 	}
 }
 
+func TestEmptyValuesThatAskForSomethingAreRefused(t *testing.T) {
+	for _, field := range []string{`"web_search_options":{}`, `"json_schema":{}`, `"thinking":false`} {
+		if w, _ := newServer(t).send(t, chat, "", with(chat, field)); w.Code != 400 {
+			t.Errorf("%s: got %d", field, w.Code)
+		}
+	}
+}
+
 // Agents send their history back as they have received it, with fields that describe it.
 func TestHistoriesOfAgentsAreAccepted(t *testing.T) {
 	const schema = `{"type":"object","properties":{}}`
