@@ -2,7 +2,6 @@ package jobspec
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -61,6 +60,7 @@ func parseJobFile(path, dir string, b []byte) ([]Setting, error) {
 		return nil, term.Usage("", "submit: %s: expected a single YAML document", path)
 	}
 	f := jobFile{path: path, dir: dir, seen: map[string]bool{}}
+	resolveAliases(&doc)
 	root := doc.Content[0]
 	if root.Kind != yaml.MappingNode {
 		return nil, f.errorAt(root, "expected keys and values, such as shards: 4%s", humanize.YAMLHint(b))
@@ -71,6 +71,18 @@ func parseJobFile(path, dir string, b []byte) ([]Setting, error) {
 		}
 	}
 	return f.settings, nil
+}
+
+// resolveAliases replaces each alias below a node by what it stands for. That may make a cycle, which is harmless
+// because a job file is read only to a fixed depth.
+func resolveAliases(n *yaml.Node) {
+	for i, child := range n.Content {
+		if child.Alias != nil {
+			n.Content[i] = child.Alias
+		} else {
+			resolveAliases(child)
+		}
+	}
 }
 
 type jobFile struct {
@@ -102,7 +114,6 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 		return f.errorAt(key, "%s is given twice", o.Name)
 	}
 	f.seen[o.Name] = true
-	value = cmp.Or(value.Alias, value)
 	switch {
 	case value.Kind == yaml.MappingNode && o.keyed:
 		for i := 0; i < len(value.Content); i += 2 {
@@ -141,7 +152,6 @@ func commaSeparated(list *yaml.Node) *yaml.Node {
 }
 
 func (f *jobFile) add(o option, v *yaml.Node, before string) error {
-	v = cmp.Or(v.Alias, v)
 	if v.Kind != yaml.ScalarNode || v.Tag == "!!null" {
 		return f.errorAt(v, "%s: expected a scalar value", o.Name)
 	}

@@ -40,6 +40,13 @@ gpu: null-ish
 	}
 }
 
+func TestAliasesStandForTheirValuesEverywhere(t *testing.T) {
+	got, err := parseJobFile("job.yaml", "/jobs", []byte("gpu: &x a\nenv: {*x : b}\naudit: [*x, c]\n"))
+	if err != nil || len(got) != 3 || got[1].Text != "a=b" || got[2].Text != "a,c" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
 func TestParseJobFileErrors(t *testing.T) {
 	for in, want := range map[string]string{
 		"shards: 1\nshrads: 2":          `job.yaml:2: unknown key "shrads": did you mean shards?`,
