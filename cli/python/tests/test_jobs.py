@@ -1,6 +1,7 @@
 import idlemesh
 import pytest
 import torch
+from idlemesh._client import meshctl
 
 
 def test_job_from_quote_to_ledger(tmp_path):
@@ -56,3 +57,8 @@ def test_submit_warns_of_a_job_that_goes_unchecked(monkeypatch):
 def test_quote_gives_a_range_only_if_the_prices_differ():
     assert "for 1.000000 credits" in str(idlemesh.Quote(1, (1, 1), 3600, None))
     assert "for 1.000000 to 2.000000 credits" in str(idlemesh.Quote(2, (1, 2), 3600, None))
+
+
+def test_any_collection_repeats_its_flag():
+    options = {"skip": {"private"}, "send": (name for name in "ab"), "arg": "cd"}
+    assert meshctl.flags(options) == ["--skip=private", "--send=a", "--send=b", "--arg=cd"]

@@ -6,7 +6,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from importlib import metadata
 from pathlib import Path
@@ -40,13 +40,13 @@ def executable() -> str:
 
 
 def flags(options: Mapping[str, Any]) -> list[str]:
-    """Converts keyword arguments to flags. A list repeats its flag, and a mapping gives NAME=VALUE for each item."""
+    """Converts keyword arguments to flags. A mapping gives NAME=VALUE for each item, and other iterables repeat."""
     words = []
     for name, value in options.items():
         flag = "--" + name.replace("_", "-")
         if isinstance(value, Mapping):
             words += [f"{flag}={key}={item}" for key, item in value.items()]
-        elif isinstance(value, (list, tuple)):
+        elif isinstance(value, Iterable) and not isinstance(value, (str, bytes)):
             words += [f"{flag}={item}" for item in value]
         elif isinstance(value, bool):
             words += [flag] if value else []
