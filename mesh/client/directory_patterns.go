@@ -115,9 +115,8 @@ func (p pattern) refuseMissed(top fs.FileInfo, files []File) error {
 // refuseList fails if a pattern of Skip has matched nothing, but would leave out files if it were read as a list. Many
 // names have spaces, so without a comma each of its words must match.
 func (p pattern) refuseList(files []File) error {
-	words := strings.FieldsFunc(p.text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
-	parts, err := parsePatterns(words)
-	if p.hasMatched.Load() || len(words) < 2 || err != nil {
+	parts, err := parsePatterns(listedIn(p.text))
+	if p.hasMatched.Load() || len(parts) == 0 || len(parts) == 1 && parts[0].text == p.text || err != nil {
 		return nil
 	}
 	var missed []string
@@ -130,6 +129,20 @@ func (p pattern) refuseList(files []File) error {
 		return fmt.Errorf("--skip %q is one pattern, and would not leave out %s; %s", p.text, missed[0], onePatternEach)
 	}
 	return nil
+}
+
+// listedIn returns the words of a text, or the alternatives that a shell would make of its braces.
+func listedIn(text string) []string {
+	before, rest, _ := strings.Cut(text, "{")
+	list, after, hasBraces := strings.Cut(rest, "}")
+	if !hasBraces {
+		before, list = "", text
+	}
+	words := strings.FieldsFunc(list, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	for i, word := range words {
+		words[i] = before + word + after
+	}
+	return words
 }
 
 // firstMatch returns the first of some files, or of the directories above them, that a pattern matches, or "".

@@ -268,6 +268,7 @@ func TestSkipThatIsAListIsRefused(t *testing.T) {
 	}
 	for pattern, isRefused := range map[string]bool{
 		"private\n*.log\n": true, "private\n": true, "private,*.log": true, "gone, private": true, "private *.log": true,
+		"*.{log,tmp}": true, " private": true, "*.{gone,lost}": false,
 		"old private": false, "x,b.log": false, "gone,lost": false, "new private": false,
 	} {
 		_, err := client.Input{Dir: os.DirFS(dir), Skip: []string{pattern}}.List()
