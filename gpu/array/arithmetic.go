@@ -78,7 +78,7 @@ func (a *Array) Scale(factor float64) *Array { return a.Mul(factor) }
 // Div returns a/x. For integers, it gives float64.
 func (a *Array) Div(x Operand) *Array {
 	divisor, isNumber := realNumber(x)
-	return a.binary(x, func(a, b *Array) *Array {
+	quotient := a.binary(x, func(a, b *Array) *Array {
 		if !a.isReal() || !b.isReal() {
 			return divComplex(a.partsBeside(b), b.partsBeside(a))
 		}
@@ -92,6 +92,10 @@ func (a *Array) Div(x Operand) *Array {
 		}
 		return combine(kernel.Over, a.as(t), b.as(t))
 	})
+	if isNumber {
+		return quotient
+	}
+	return quotient.withDomain(math.Inf(-1), math.Inf(1))
 }
 
 func isSmallPowerOfTwo(x float64) bool {

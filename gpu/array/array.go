@@ -20,7 +20,7 @@ type Array struct {
 	typing       typing
 	isStepNumber bool     // see step_number.go
 	formula      *formula // see formula.go
-	recheck      *formula // of a mask; see decisions.go
+	guard        *guard   // of a mask; see guards.go
 	bounds       interval // of booleans and integers
 	err          *Error
 }

@@ -19,7 +19,7 @@ func compare(f kernel.Function, x, y Operand) *Array {
 		if areStepNumbers([]*Array{a, b}) {
 			return derive(describe, a, b)
 		}
-		return compareArrays(f, a, b).derived(describe, a, b).withRecheck(describe, a, b)
+		return compareArrays(f, a, b).derived(describe, a, b).withGuard(describe, true, a, b)
 	})
 }
 
@@ -124,7 +124,7 @@ func (a *Array) logical(f kernel.Function, x Operand) *Array {
 		abort.On(a.failure())
 		b := toArray(x)
 		describe := func() (operation, []*Array) { return func(x []*Array) *Array { return compute(x[0], x[1]) }, nil }
-		return compute(a, b).withRecheck(describe, a, b)
+		return compute(a, b).withGuard(describe, false, a, b)
 	})
 }
 
@@ -134,20 +134,21 @@ func Where(condition *Array, yes, no Operand) *Array {
 		abort.On(condition.failure())
 		a, b := toArray(yes), toArray(no)
 		describe := func() (operation, []*Array) {
-			if condition.recheck != nil && (a.isRounded() || b.isRounded()) {
-				rechecked := condition.annotated(condition.recheck, false)
-				if typeBesideStepNumbers([]*Array{a, b}).isWide() {
-					rechecked = condition.recheck.evaluate()
-				}
-				return chooseFinite, []*Array{condition, rechecked}
-			}
-			return func(x []*Array) *Array { return choose(x[2], x[0], x[1]) }, []*Array{condition}
+			return func(x []*Array) *Array { return chooseGuarded(x[2], x[0], x[1]) }, []*Array{condition}
 		}
 		if condition.isStepNumber || needPreparing(a, b) {
 			return derive(describe, a, b)
 		}
-		return choose(condition, a, b).derived(describe, a, b)
+		return chooseGuarded(condition, a, b).derived(describe, a, b)
 	})
+}
+
+func chooseGuarded(condition, a, b *Array) *Array {
+	hasFloat64 := a.typing == typed && a.dtype.isWide() || b.typing == typed && b.dtype.isWide()
+	if hasFloat64 && condition.guard.mayMisguard() {
+		return condition.guard.choose(condition, a, b)
+	}
+	return choose(condition, a, b)
 }
 
 func choose(condition, a, b *Array) *Array {

@@ -2,13 +2,12 @@ package array
 
 import (
 	"errors"
-	"slices"
 
 	"idlemesh/gpu/internal/runner/abort"
 )
 
-// Integers and masks that come from rounded arrays keep what float32 has decided, while the floats may be computed
-// again. Near a jump or a threshold the two can disagree. This file keeps that from giving a wrong result.
+// Integers that come from rounded arrays keep what float32 has decided, while the floats may be computed again. Near a
+// jump the two can disagree. This file keeps that from giving a wrong result, and guards.go does so for masks.
 
 var errTwoWholeParts = errors.New("floats that were computed in float32, which the program has not named, give both " +
 	"integers and a whole part or remainder in float64, and those could disagree; give the arrays that they start " +
@@ -49,40 +48,4 @@ func (a *Array) withJumps() *Array {
 		a.formula.hasJumps = true
 	}
 	return a
-}
-
-// withRecheck gives the new mask a the formula of its value in float64, if it comes from rounded arrays. That formula
-// holds no array which those of its operands do not, unless it is small.
-func (a *Array) withRecheck(describe description, operands ...*Array) *Array {
-	isDecided := false
-	for _, x := range operands {
-		if x.isNamed() || x.formula != nil && x.formula.isLost() || x.formula == nil && x.recheck == nil && x.isLarge() {
-			return a
-		}
-		isDecided = isDecided || x.isRounded() || x.recheck != nil
-	}
-	if !isDecided {
-		return a
-	}
-	given := slices.Clone(operands)
-	for i, x := range given {
-		if x.recheck != nil {
-			given[i] = x.annotated(x.recheck, false)
-		}
-	}
-	compute, _ := describe()
-	if f := newFormula(compute, given); !f.isLost() {
-		a.recheck = f
-	}
-	return a
-}
-
-// chooseFinite is Where for the operands yes, no, a mask, and that mask in float64. A mask such as r > 0 may guard a
-// root whose argument is negative only in float64, so the second one decides where the first gives no finite number.
-func chooseFinite(x []*Array) *Array {
-	chosen := choose(x[2], x[0], x[1])
-	if !chosen.dtype.isWide() {
-		return chosen
-	}
-	return choose(chosen.IsFinite(), chosen, choose(x[3], x[0], x[1]))
 }

@@ -109,8 +109,10 @@ func prepared(values int, operands []*Array) []*Array {
 	given := make([]*Array, len(operands))
 	for i, a := range operands {
 		switch {
-		case i < values && t.isWide():
-			given[i] = a.widened()
+		case i < values && t.isWide() && a.isRounded():
+			given[i] = a.formula.evaluateBeside(guardsOf(operands))
+		case i >= values && t.isWide() && a.guard != nil:
+			given[i] = a
 		case i < values && t.isNarrow() && a.isStepNumber && a.dtype.width() > wordSize:
 			given[i] = a.bare().as(typeOf(max(a.dtype.kind(), floatKind), wordSize))
 		default:
@@ -162,7 +164,11 @@ func formulaOf(describe description, values []*Array, isRounded bool) *formula {
 		operands = append(operands, s)
 	}
 	if isRounded {
-		return newFormula(inFloat64(compute, len(values)), operands)
+		f := newFormula(compute, operands)
+		if !f.isLost() {
+			f.isRounded, f.values, f.guards = true, len(values), guardsOf(operands)
+		}
+		return f
 	}
 	if f := newFormula(compute, operands); len(f.held) == 0 && !f.isLost() {
 		return f

@@ -41,11 +41,19 @@ type formula struct {
 
 	usage    atomic.Uint32 // see decisions.go
 	hasJumps bool
+	domain   *interval // see guards.go
+	guards   []*guard  // of the operands that are masks
 
 	mu       sync.Mutex
 	compute  operation
 	operands []*formula
-	value    *Array // replaces compute and operands once it is known
+	// If the result is rounded, the first so many operands are values, which become float64.
+	values    int
+	isRounded bool
+	value     *Array // replaces compute and operands once it is known
+	// inFloat32 returns the array as the program has it. It is set with value, and computes at its first call.
+	inFloat32 func() *Array
+	deferred  int // bounds the chain of operations that this call repeats
 }
 
 // lostFormula returns the formula of a rounded array that cannot be computed again.
@@ -94,21 +102,59 @@ func (f *formula) evaluate() *Array {
 	if f.isLost() {
 		abort.On(errRounded)
 	}
-	if f.value == nil {
-		if f.hasJumps {
-			f.use(usedInFloat64)
-			f.operands[0].use(usedInFloat64)
+	if known := f.value; known != nil {
+		if f.inFloat32 == nil {
+			f.inFloat32 = func() *Array { return known }
 		}
-		operands := make([]*Array, len(f.operands))
-		for i, operand := range f.operands {
-			operands[i] = operand.evaluate()
-		}
-		value := f.compute(operands)
-		abort.On(value.failure())
-		f.value, f.compute, f.operands = value.bare(), nil, nil
-		f.depth.Store(0)
+		return known
 	}
+	if f.hasJumps {
+		f.use(usedInFloat64)
+		f.operands[0].use(usedInFloat64)
+	}
+	operands := make([]*Array, len(f.operands))
+	for i, operand := range f.operands {
+		operands[i] = operand.evaluateBeside(f.guards)
+	}
+	f.deferFloat32()
+	compute := f.compute
+	if f.isRounded {
+		compute = inFloat64(compute, f.values)
+	}
+	value := compute(operands)
+	if f.domain != nil && value.failure() == nil {
+		value = f.keptFinite(value, operands)
+	}
+	abort.On(value.failure())
+	f.value, f.compute, f.operands, f.guards = value.bare(), nil, nil, nil
+	f.depth.Store(0)
 	return f.value
+}
+
+// deferFloat32 sets inFloat32 once the operands have been evaluated. Few formulas need its result.
+func (f *formula) deferFloat32() {
+	compute, sources := f.compute, make([]func() *Array, len(f.operands))
+	for i, operand := range f.operands {
+		sources[i] = operand.inFloat32
+		f.deferred = max(f.deferred, operand.deferred+1)
+	}
+	f.inFloat32 = sync.OnceValue(func() *Array {
+		operands := make([]*Array, len(sources))
+		for i, source := range sources {
+			operands[i] = source()
+		}
+		return compute(operands).bare()
+	})
+	if f.deferred > maxDepth {
+		f.inFloat32()
+		f.deferred = 0
+	}
+}
+
+func (f *formula) hasBeenWidened() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.isRounded && f.value != nil
 }
 
 func (a *Array) isLarge() bool { return a.re.Len() > maxSmallLen && !a.re.IsConstant() }
@@ -127,7 +173,7 @@ func (a *Array) isNamed() bool {
 	return a.typing == typed && !a.dtype.isWhole() && a.formula == nil && !a.isStepNumber
 }
 
-func (a *Array) isAnnotated() bool { return a.formula != nil || a.recheck != nil || a.isStepNumber }
+func (a *Array) isAnnotated() bool { return a.formula != nil || a.guard != nil || a.isStepNumber }
 
 // bare returns a without its formulas, and without the mark of a step's number.
 func (a *Array) bare() *Array {
@@ -140,7 +186,7 @@ func (a *Array) bare() *Array {
 func (a *Array) annotated(f *formula, isStepNumber bool) *Array {
 	b := *a
 	b.formula, b.isStepNumber = f, isStepNumber
-	b.recheck = nil
+	b.guard = nil
 	return &b
 }
 

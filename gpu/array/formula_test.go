@@ -128,12 +128,15 @@ func TestUntypedFloatsHaveTheBitsOfEitherType(t *testing.T) {
 		}
 		untyped := run(func(a *array.Array) *array.Array { return a })
 		lost := run(func(a *array.Array) *array.Array { return array.Where(array.Full(true), a, beyondRepeating) })
-		for _, pair := range [][2]*array.Array{
+		for i, pair := range [][2]*array.Array{
 			{lost, untyped},
 			{untyped, run(as(array.Float32))}, {endings[seed%len(endings)](untyped), run(as(array.Float64))},
 		} {
 			have, want := pair[0], pair[1]
-			isSame := func(x, y float64) bool { return x == y || math.IsNaN(x) && math.IsNaN(y) }
+			isSame := func(x, y float64) bool {
+				isKeptFinite := i == 2 && !math.IsNaN(x-x) && math.IsNaN(y-y)
+				return x == y || math.IsNaN(x) && math.IsNaN(y) || isKeptFinite
+			}
 			if have.DType() != want.DType() || !slices.EqualFunc(must(have.Float64s()), must(want.Float64s()), isSame) {
 				t.Errorf("%v gives %v %.60v, want %v %.60v", chosen, have.DType(), have, want.DType(), want)
 			}
@@ -188,15 +191,76 @@ func TestPositionsAndWeightsComeFromOneType(t *testing.T) {
 	})
 }
 
-func TestMaskGuardsARootInFloat64(t *testing.T) {
+func TestDisputedMaskLetsScanRecord(t *testing.T) {
+	x := array.Linspace(-1, 1, 27)
+	r := array.Full(1).Sub(x.Square()).Sub(x.Square().ExpandDims(1))
+	root, outer := r.AsType(array.Float64).Sqrt(), r.Greater(0)
+	for _, mask := range []func() *array.Array{
+		func() *array.Array { return outer }, func() *array.Array { return r.Greater(0) },
+	} {
+		const steps = 20
+		calls, want := 0, array.Zeros(27, 27).AsType(array.Float64)
+		step := func(_ *array.Array, u []*array.Array) (_, _ []*array.Array) {
+			calls++
+			return []*array.Array{array.Where(mask(), u[0].Add(root), 0)}, nil
+		}
+		final, _ := array.Scan(steps, []*array.Array{want}, step)
+		for range steps {
+			want = array.Where(mask(), want.Add(root), 0)
+		}
+		if calls >= steps || !slices.Equal(must(final[0].Float64s()), must(want.Float64s())) {
+			t.Errorf("%d calls of the step give the sum %v, want %v", calls, final[0].Sum(), want.Sum())
+		}
+	}
+}
+
+func TestMaskGuardsAFunctionInFloat64(t *testing.T) {
+	type matrix = *array.Array
+	wide := func(a matrix) matrix { return a.Mul(vector(2.0)) }
+	same := func(a matrix) matrix { return a }
+	guards := map[string]func(a, mask matrix) matrix{
+		"At":        func(a, mask matrix) matrix { return a.At(mask) },
+		"With":      func(a, mask matrix) matrix { return a.With(1, mask.Not()) },
+		"Where":     func(a, mask matrix) matrix { return array.Where(mask, a, 1) },
+		"WhereWide": func(a, mask matrix) matrix { return array.Where(mask, a, vector(1.0)) },
+	}
+	functions := map[string]func(matrix) matrix{
+		"Sqrt": matrix.Sqrt, "Log": matrix.Log, "Log10": matrix.Log10,
+		"Pow": func(a matrix) matrix { return a.Pow(0.3) },
+		"Div": func(a matrix) matrix { return a.Div(a) },
+	}
 	for _, n := range []int{27, 53, 75} {
-		x := array.Linspace(-1, 1, n)
-		r := array.Full(1).Sub(x.Square()).Sub(x.Square().ExpandDims(1))
-		dome := array.Where(r.Greater(0), r.Sqrt(), 0)
-		rim := array.Where(r.LessEqual(0).Or(r.Greater(0.5)).Not(), r.Sqrt(), vector(0.0))
+		dome := func() (r, inside matrix) {
+			x := array.Linspace(-1, 1, n)
+			r = array.Full(1).Sub(x.Square()).Sub(x.Square().ExpandDims(1))
+			return r, r.Greater(0)
+		}
+		for guardName, guard := range guards {
+			for name, f := range functions {
+				// The floats become float64 before, between or after the guard and the function.
+				for i, order := range [][2]func(matrix) matrix{
+					{same, f}, {f, same}, {same, func(a matrix) matrix { return f(wide(a)) }},
+					{func(a matrix) matrix { return wide(f(a)) }, same},
+					{wide, f}, {func(a matrix) matrix { return f(wide(a)) }, same},
+				} {
+					r, inside := dome()
+					result := wide(order[1](guard(order[0](r), inside))).Sum().IsFinite()
+					mayRefuse := guardName == "At" && i >= 3 // It then selects from float64.
+					got := fmt.Sprint(result)
+					if got != "true" && !(mayRefuse && strings.Contains(got, "would exclude")) {
+						t.Errorf("%s guarding %s in order %d, at size %d: finite is %s", guardName, name, i, n, got)
+					}
+				}
+			}
+		}
+		r, inside := dome()
+		exact := r.AsType(array.Float64).Maximum(0).Sqrt()
 		checkExamples(t, []example{
-			{dome.Sum().AsType(array.Float64).IsFinite(), "bool true"},
-			{rim.Sum().IsFinite(), "bool true"},
+			{wide(r.Mul(inside)).Sqrt().Sum().IsFinite(), "bool true"},
+			{wide(r.Sqrt().Reshape(-1).At(inside.Nonzero())).Sum().IsFinite(), "bool true"},
+			{wide(array.Where(inside, r.Sqrt(), 0)).Sub(wide(exact)).Max(), "float64 0"},
+			{wide(r.Sqrt()).At(0, 0), "float64 NaN"},
+			{wide(r.Add(1)).At(inside).Min().Greater(1), "bool true"},
 		})
 	}
 }

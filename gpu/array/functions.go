@@ -1,6 +1,8 @@
 package array
 
 import (
+	"math"
+
 	"idlemesh/gpu/kernel"
 )
 
@@ -51,7 +53,7 @@ func (a *Array) Sign() *Array {
 }
 
 // Sqrt returns the square roots.
-func (a *Array) Sqrt() *Array { return a.apply(kernel.Sqrt) }
+func (a *Array) Sqrt() *Array { return a.apply(kernel.Sqrt).withDomain(0, math.Inf(1)) }
 
 // Exp returns e to the power of a, which may be complex.
 func (a *Array) Exp() *Array {
@@ -62,7 +64,7 @@ func (a *Array) Exp() *Array {
 }
 
 // Log returns the natural logarithms.
-func (a *Array) Log() *Array { return a.apply(kernel.Log) }
+func (a *Array) Log() *Array { return a.apply(kernel.Log).withDomain(0, math.Inf(1)) }
 
 // Tanh returns the hyperbolic tangents.
 func (a *Array) Tanh() *Array { return a.apply(kernel.Tanh) }

@@ -11,7 +11,11 @@ import (
 // At is NumPy's a[index]. For example, a.At(i, "1:") is a[i, 1:], and a.At(a.Greater(0)) is a[a > 0].
 func (a *Array) At(index ...Index) *Array {
 	return a.then(func() *Array {
-		return a.at(index).derived(func() (operation, []*Array) {
+		selected := a.at(index)
+		if a.dtype.isWide() {
+			a.requireGuarded(index, selected)
+		}
+		return selected.derived(func() (operation, []*Array) {
 			return describeIndexed(func(x []*Array, index []Index) *Array { return x[0].at(index) }, index)
 		}, a)
 	})

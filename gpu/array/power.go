@@ -17,7 +17,7 @@ func (a *Array) Pow(x Operand) *Array {
 	if e, ok := x.(*Array); ok && e.failure() == nil && e.hasLooseBounds() && e.bounds.magnitude() > mostProducts {
 		noteEffect(always) // The bounds decide the method, and with it the last bits.
 	}
-	return a.binary(x, func(a, exponents *Array) *Array {
+	result := a.binary(x, func(a, exponents *Array) *Array {
 		a, b := a.pair(exponents)
 		if a.dtype == Bool {
 			a, b = numeric(a, b)
@@ -37,6 +37,10 @@ func (a *Array) Pow(x Operand) *Array {
 		a.requireReal()
 		return power(a, b.settled())
 	})
+	if isNumber && p >= 0 && p == math.Trunc(p) {
+		return result
+	}
+	return result.withDomain(0, math.Inf(1))
 }
 
 // wholePowers raises a to an array of integer exponents by repeated squaring. It aborts if a holds integers and an

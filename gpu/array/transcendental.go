@@ -23,12 +23,12 @@ func (a *Array) Log1p() *Array {
 		sum := x.Add(1)
 		corrected := sum.Log().Mul(x.Div(sum.Sub(1))) // The factor undoes the rounding of the sum.
 		return Where(sum.Equal(1).Or(sum.Equal(math.Inf(1))), x, corrected)
-	})
+	}).withDomain(-1, math.Inf(1))
 }
 
 // Log2 returns the logarithms to base 2. The result is exact for a power of 2.
 func (a *Array) Log2() *Array {
-	return a.logarithm(math.Ln2, -1074, 1023, func(n int) float64 { return math.Ldexp(1, n) })
+	return a.logarithm(math.Ln2, -1074, 1023, func(n int) float64 { return math.Ldexp(1, n) }).withDomain(0, math.Inf(1))
 }
 
 // Log10 returns the logarithms to base 10. The result is exact for a power of 10.
@@ -36,7 +36,7 @@ func (a *Array) Log10() *Array {
 	return a.logarithm(math.Ln10, -323, 308, func(n int) float64 {
 		power, _ := strconv.ParseFloat("1e"+strconv.Itoa(n), 64) // math.Pow10 is not always the nearest number.
 		return power
-	})
+	}).withDomain(0, math.Inf(1))
 }
 
 // logarithm returns the logarithms to a base, given its natural logarithm and its powers from least to most. An element
@@ -133,12 +133,12 @@ func (a *Array) ArcTan() *Array { return a.function(func(x *Array) *Array { retu
 
 // ArcSin returns the inverse sines.
 func (a *Array) ArcSin() *Array {
-	return a.function(func(x *Array) *Array { return x.ArcTan2(x.otherLeg()) })
+	return a.function(func(x *Array) *Array { return x.ArcTan2(x.otherLeg()) }).withDomain(-1, 1)
 }
 
 // ArcCos returns the inverse cosines.
 func (a *Array) ArcCos() *Array {
-	return a.function(func(x *Array) *Array { return x.otherLeg().ArcTan2(x) })
+	return a.function(func(x *Array) *Array { return x.otherLeg().ArcTan2(x) }).withDomain(-1, 1)
 }
 
 // otherLeg returns sqrt(1 - a²) without cancellation.
@@ -185,7 +185,7 @@ func (a *Array) ArcCosh() *Array {
 		t := x.Sub(1)
 		moderate := t.Add(t.Sqrt().Mul(x.Add(1).Sqrt())).Log1p()
 		return Where(x.Greater(hugeArgument), x.Log().Add(math.Ln2), moderate)
-	})
+	}).withDomain(1, math.Inf(1))
 }
 
 // ArcTanh returns the inverse hyperbolic tangents.
@@ -193,5 +193,5 @@ func (a *Array) ArcTanh() *Array {
 	return a.function(func(x *Array) *Array {
 		size := x.Abs()
 		return size.Mul(2).Div(size.Neg().Add(1)).Log1p().Mul(0.5).Mul(x.Sign())
-	})
+	}).withDomain(-1, 1)
 }
