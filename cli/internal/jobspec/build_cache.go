@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,7 @@ import (
 const maxArtifacts = 8
 
 // An artifact is a file that one build leaves for the next. Losing it costs only time, so errors are ignored.
+// The cached file starts with a checksum, because neither make nor go would replace a damaged artifact.
 type artifact struct{ cached, path string }
 
 // restoreArtifact copies the artifact with a key to a path, if the user's cache has it.
@@ -25,7 +27,9 @@ func restoreArtifact(path string, key ...any) artifact {
 		return artifact{}
 	}
 	a := artifact{filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", key)))), path}
-	if data, err := os.ReadFile(a.cached); err == nil && os.MkdirAll(filepath.Dir(path), 0o700) == nil {
+	cached, _ := os.ReadFile(a.cached)
+	data := cached[min(len(cached), sha256.Size):]
+	if sum := sha256.Sum256(data); bytes.HasPrefix(cached, sum[:]) && os.MkdirAll(filepath.Dir(path), 0o700) == nil {
 		if os.WriteFile(path, data, 0o600) != nil {
 			os.Remove(path)
 		}
@@ -36,7 +40,8 @@ func restoreArtifact(path string, key ...any) artifact {
 // save keeps what a successful build has left, and evicts the oldest artifacts.
 func (a artifact) save() {
 	data, err := os.ReadFile(a.path)
-	if err != nil || atomicfile.WriteFile(a.cached, data) != nil {
+	sum := sha256.Sum256(data)
+	if err != nil || atomicfile.WriteFile(a.cached, slices.Concat(sum[:], data)) != nil {
 		return
 	}
 	entries, _ := os.ReadDir(filepath.Dir(a.cached))
