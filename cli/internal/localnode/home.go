@@ -85,6 +85,7 @@ func RootHome(c *cli.Context) (string, error) {
 //	serve.lock      locked by the process that serves models
 //	cache/          blob caches, one directory per concurrent command
 //	invitation      the ID of the invitation with which the home joined
+//	read-results/   for each job, the earlier results that it has read from an output directory
 //	payees/         the exchange's Stripe account for each payee
 //	meshes/N/       a further home for each other mesh; the file "current" names the one in use (see Profile)
 
