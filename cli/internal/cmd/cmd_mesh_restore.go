@@ -55,13 +55,16 @@ func (t commands) meshRestore(c *cli.Context, args []string) error {
 	if r.Node, err = identity.Open(localnode.NodeKeyFile(r.Home)); err != nil {
 		return err
 	}
+	cl, err := dialMembers(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
 	base := localnode.NodeBase(r.Home)
 	isRunning := localnode.IsLocked(base)
 	r.From = filepath.Join(base, node.CopyDir)
-	if _, isKeeper := r.Mesh.Value.Keeper(r.Node.ID()); isKeeper {
-		if isRunning {
-			return &term.Refusal{Status: 1, Text: "mesh restore: this home's keeper is running", Next: "meshctl node stop"}
-		}
+	_, isKeeper := cl.Mesh().Value.Keeper(r.Node.ID())
+	if isKeeper {
 		r.From = filepath.Join(base, "ledger")
 	}
 	if len(args) > 0 {
@@ -71,18 +74,20 @@ func (t commands) meshRestore(c *cli.Context, args []string) error {
 				Next: "pass a backup, or the directory node/copy of a member's home"}
 		}
 	}
-	cl, err := dialMembers(c)
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
 	t.Hint("wait", "asking the team's machines for their copies of the ledger")
 	holders := slices.Concat(node.ReadCopyHolders(filepath.Join(base, node.CopyDir)), node.ReadCopyHolders(r.From))
 	copies := cl.SurveyCopies(c.Context, holders)
 	if err := t.checkLost(c, cl); err != nil {
 		return err
 	}
+	if isKeeper && isRunning {
+		return &term.Refusal{Status: 1, Text: "mesh restore: this home's keeper is running", Next: "meshctl node stop"}
+	}
 	r.Mesh = cl.Mesh()
+	if len(holders) == 0 {
+		t.State("warning", "no other node was asked, because only a node's copy lists them; what is newer than "+
+			r.From+" is lost unless this machine has it")
+	}
 	if err := t.confirmUnasked(c, cl, r.Node.ID(), copies); err != nil {
 		return err
 	}

@@ -22,9 +22,15 @@ func (t Commands) TakeLongestCopy(
 ) (discard func(), _ error) {
 	own := entriesIn(r.From, r.Mesh)
 	local := filepath.Join(localnode.NodeBase(r.Home), node.CopyDir) // The home's node may be stopped.
-	if head, err := ledger.CopyHead(local); err == nil && head.Size > own {
-		t.State("copy", fmt.Sprintf("this machine has %d entries, and %s only %d", head.Size, r.From, own))
-		r.From, own = local, head.Size
+	dirs := []string{local}
+	if _, isKeeper := r.Mesh.Value.Keeper(r.Node.ID()); isKeeper {
+		dirs = append(dirs, filepath.Join(localnode.NodeBase(r.Home), "ledger"))
+	}
+	for _, dir := range dirs {
+		if size := entriesIn(dir, r.Mesh); size > own {
+			t.State("copy", fmt.Sprintf("this machine has %d entries, and %s only %d", size, r.From, own))
+			r.From, own = dir, size
+		}
 	}
 	if len(copies) == 0 || copies[0].Head.Size <= own {
 		return func() {}, nil
