@@ -161,6 +161,9 @@ func (c *Client) fromAnyGateway(ctx context.Context, fetch func(context.Context,
 			default:
 				unreachable = &wire.Error{Code: wire.Unavailable, Next: "try again when that gateway is back",
 					Text: fmt.Sprintf("no reachable gateway has the data; gateway %s: %v", id.Short(), err)}
+				if isUnanswered(err) {
+					unreachable = unansweredError{unreachable}
+				}
 			}
 		}
 		if unreachable == nil && missing != nil && time.Since(began) < copyWait {

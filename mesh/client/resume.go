@@ -45,10 +45,17 @@ func resume(ctx context.Context, progress func(int64), transfer func(progress fu
 	}
 }
 
+// An unansweredError marks an error that stands for a peer's silence, although it does not wrap that cause.
+type unansweredError struct{ error }
+
+func (e unansweredError) Unwrap() error { return e.error }
+
 // isUnanswered reports whether a transfer failed because its peer was away.
 func isUnanswered(err error) bool {
 	_, isNetwork := errors.AsType[net.Error](err)
-	return isNetwork || errors.Is(err, net.ErrClosed) || errors.Is(err, transport.ErrNoPath) || wire.IsUnreachable(err)
+	_, isMarked := errors.AsType[unansweredError](err)
+	return isNetwork || isMarked || wire.IsUnreachable(err) ||
+		errors.Is(err, net.ErrClosed) || errors.Is(err, transport.ErrNoPath)
 }
 
 // isConnectionError reports whether a transfer failed because of its connection, rather than a refusal or a file
