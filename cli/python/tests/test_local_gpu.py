@@ -39,6 +39,7 @@ scaler = torch.amp.GradScaler("cuda")
 scaler.load_state_dict({})
 start, end = torch.cuda.Event(enable_timing=True), torch.cuda.Event(enable_timing=True)
 assert list(model.module.state_dict()) == ["_orig_mod.weight", "_orig_mod.bias"]
+assert torch.compile(model.module) is model.module
 start.record()
 for x in torch.utils.data.DataLoader(torch.randn(8, 4, device="cuda", generator=generator), 4, pin_memory=True):
     with torch.autocast("cuda", torch.float16), torch.cuda.device(0), torch.cuda.stream(torch.cuda.Stream()):

@@ -232,7 +232,8 @@ def _compile(model: Any = None, **options: Any) -> Any:
     """Compiles nothing, but gives a module PyTorch's wrapper, whose _orig_mod is in the keys of a GPU's checkpoints."""
     if model is None:
         return functools.partial(_compile, **options)
-    if isinstance(model, torch.nn.Module) and not options.get("disable"):
+    is_wrapped = isinstance(model, torch._dynamo.OptimizedModule)  # A second wrapper would be a mere function.
+    if isinstance(model, torch.nn.Module) and not is_wrapped and not options.get("disable"):
         return torch.compiler.disable(model)
     return model
 
