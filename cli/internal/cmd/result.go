@@ -133,7 +133,7 @@ func (o outcome) isStoppedByOperator() bool { return o.info.Stopped() && o.info.
 func (o outcome) failure() error {
 	id := o.info.Job.JobID()
 	if o.isStoppedByOperator() { // Its owner has not asked for that, and a script must not take the work for complete.
-		return &term.Refusal{Status: 4, Text: id + ": " + o.info.OperatorNote(),
+		return &term.Refusal{Status: 1, Text: id + ": " + o.info.OperatorNote(),
 			Next: "meshctl job result " + id + " --output-dir DIR saves its work so far"}
 	}
 	if term.IsRefuted(o.info) || o.info.OperatorNote() != "" { // That is why its task was cancelled.

@@ -244,7 +244,7 @@ class Run(Job):
             yield from steps_of(lines, self._holds_back, self._is_complete)
 
     def wait(self, *, progress: bool = True, timeout: float | None = None) -> JobStatus:
-        """Waits until the run has finished or was stopped, and loads its state and its metrics.
+        """Waits until the run has finished or you have stopped it, and loads its state and its metrics.
 
         Args:
             progress: Whether to show progress on standard error.
