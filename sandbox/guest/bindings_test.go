@@ -233,6 +233,9 @@ func constants(t *testing.T, g *ast.GenDecl, info types.Info) (flags []flagBits)
 	for _, s := range g.Specs {
 		spec := s.(*ast.ValueSpec)
 		for _, name := range spec.Names {
+			if name.Name == "Unguarded" { // Only the host may set it.
+				continue
+			}
 			c, ok := info.Defs[name].(*types.Const)
 			if !ok {
 				t.Fatalf("%s has no value", name)

@@ -95,7 +95,6 @@
 #define MESH_CHAIN 0x8 // GemmGGUF: always use a single sum, as for M > FewRows
 #define MESH_ACCUMULATE 0x1 // GemmGGUFBack: add the product to Dst
 #define MESH_ADD_TO 0x4 // GemmRotated, GemmHalf: start the sum from Dst
-#define MESH_UNGUARDED 0x8 // 
 #define MESH_MASKED 0x2 // SDPA: B ends with a mask that is added to the scores
 #define MESH_MASK_BY_SEQUENCE 0x4 // SDPA: the mask differs between sequences
 #define MESH_MASK_BY_HEAD 0x8 // SDPA: the mask differs between heads

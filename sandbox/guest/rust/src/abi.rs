@@ -95,7 +95,6 @@ pub const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <=
 pub const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
 pub const ACCUMULATE: u16 = 0x1; // GemmGGUFBack: add the product to Dst
 pub const ADD_TO: u16 = 0x4; // GemmRotated, GemmHalf: start the sum from Dst
-pub const UNGUARDED: u16 = 0x8; // 
 pub const MASKED: u16 = 0x2; // SDPA: B ends with a mask that is added to the scores
 pub const MASK_BY_SEQUENCE: u16 = 0x4; // SDPA: the mask differs between sequences
 pub const MASK_BY_HEAD: u16 = 0x8; // SDPA: the mask differs between heads
