@@ -31,7 +31,7 @@ const (
 	holderRetention = 30 * holderResolution
 )
 
-// ReadCopyHolders returns the nodes that a copy of the ledger lists. It returns none if that list is missing or damaged.
+// ReadCopyHolders returns the nodes that a copy of the ledger lists. It returns none if the list is missing or damaged.
 func ReadCopyHolders(dir string) (all []wire.CopyHolder) {
 	text, err := os.ReadFile(filepath.Join(dir, holdersName))
 	if err != nil || json.Unmarshal(text, &all) != nil {

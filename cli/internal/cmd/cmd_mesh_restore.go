@@ -140,7 +140,9 @@ func (t commands) checkLost(c *cli.Context, cl *client.Client) error {
 
 // confirmUnasked names the machines whose copies are unknown, and refuses without --force. The keepers are not among
 // them, because running the command says that they are lost.
-func (t commands) confirmUnasked(c *cli.Context, cl *client.Client, own record.NodeID, all []client.SurveyedCopy) error {
+func (t commands) confirmUnasked(
+	c *cli.Context, cl *client.Client, own record.NodeID, all []client.SurveyedCopy,
+) error {
 	var names []string
 	for _, x := range all {
 		if _, isKeeper := cl.Mesh().Value.Keeper(x.Node); x.Err != nil && x.Node != own && !isKeeper {

@@ -10,7 +10,8 @@ import (
 )
 
 // LocalSources returns the paths from which a job with the given settings reads its module, inputs and secrets. A
-// directory that ListDirectories has listed comes with the members that are sent. Some paths name no file, such as a URL.
+// directory that ListDirectories has listed comes with the members that are sent. Some paths name no file, such as
+// a URL.
 func (d *Options) LocalSources(settings []Setting) map[string][]string {
 	sources, named := map[string][]string{}, map[string]string{}
 	for _, s := range settings {

@@ -66,7 +66,8 @@ func (p *Program) shortenExtremes(keepsBits []bool) {
 		}
 	}
 	unlessNaN := func(dst, tested, ifNaN, otherwise Reg) Instr {
-		return Instr{Op: Select, Dst: dst, A: ifNaN, B: otherwise, Cond: Cond{Test: Equal, Negated: true, X: tested, Y: tested}}
+		isNaN := Cond{Test: Equal, Negated: true, X: tested, Y: tested}
+		return Instr{Op: Select, Dst: dst, A: ifNaN, B: otherwise, Cond: isNaN}
 	}
 	for i := 0; i+2 < len(p.Code); i++ {
 		first, second, third := &p.Code[i], &p.Code[i+1], &p.Code[i+2]
