@@ -29,8 +29,8 @@ func TestTypicalStepIgnoresOtherWork(t *testing.T) {
 	other := logOf(t, kernel.Command{Op: kernel.SGD, M: 1, N: 1})
 	step := logOf(t, selftest.Scaled(kernel.GemmRotated, kernel.F32, 0, 1, 1, 1))
 	launches, err := TypicalStep(bytes.NewReader(slices.Concat(bytes.Repeat(other, 9), step, step, other)))
-	if err != nil || len(launches) != 3 {
-		t.Fatalf("got %+v, %v; want the three launches of the matmul", launches, err)
+	if err != nil || len(launches) != 7 {
+		t.Fatalf("got %+v, %v; want the seven launches of the matmul", launches, err)
 	}
 	if all := meteredSeconds(launches); all == 0 || all != meteredSeconds(launches[:1]) {
 		t.Errorf("the launches of one command are metered as %g s", all)
