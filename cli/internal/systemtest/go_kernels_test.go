@@ -32,7 +32,7 @@ func TestMapGivesTheNativeResults(t *testing.T) {
 	unchecked := m.Exec(m.Command(local, "submit", "--output-dir", "unchecked", module, "--", "unchecked"))
 	equal(t, "the exit code after a dropped fault", unchecked.Code, 1)
 	m.Match(unchecked.Stderr, `kernel gather: item 3\b.*index out of range`, `has not checked this error`)
-	m.Run(local, "job", "result", m.latestJob(local).ID, "--output-dir", "kept")
+	m.Run(local, "job", "result", m.Run(local, "job", "get", "-o", "name"), "--output-dir", "kept")
 	equal(t, "the format of its output", m.ReadFile("kept/table.npy")[1:6], "NUMPY")
 }
 
