@@ -85,6 +85,9 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 				jobspec.Setting{Option: name, Text: c.String(name), Where: where + ": --" + name})
 		}
 	}
+	if path == term.StdinName {
+		return client.Request{}, term.Usage("", "%s: to stage stdin, name /dev/stdin", where)
+	}
 	for _, name := range []string{"send", "skip"} {
 		for _, pattern := range c.StringSlice(name) {
 			settings = append(settings, jobspec.Setting{Option: name, Text: pattern, Where: where + ": --" + name})
