@@ -32,6 +32,7 @@ from .._capture.snapshot import GENERATORS, RandomState, Snapshot
 from .._capture.state import State
 from .._lower.passes import trace
 from .._ops.aten import HALVES, aten
+from .._ops.attention import COMPARISON_SEED
 from .._ops.cross_entropy import LINEAR_CROSS_ENTROPY, linear_loss_and_gradients
 from .._ops.encoder import PADDING
 from .keys import verdict_key
@@ -420,7 +421,7 @@ class GraphInterpreter(Interpreter):
         if getattr(target, "overloadpacket", None) not in _TAKE_ANY_STRIDES:
             args, kwargs = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, (args, kwargs))
         if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:
-            return call_drawing_from(generator_from(0), target, args, kwargs)
+            return call_drawing_from(generator_from(COMPARISON_SEED), target, args, kwargs)
         result = call_in_float32(target, args, kwargs)
         # The runner fills a new tensor with zeros. Here it could get the memory that eager PyTorch has just freed.
         return result.zero_() if "empty" in target.__name__ else result

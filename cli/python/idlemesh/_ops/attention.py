@@ -16,6 +16,8 @@ from .aten import aten, define, is_float32, is_transformed
 
 ATTENTION, ATTENTION_BACKWARD = define("Attention"), define("AttentionBackward")
 GENERATOR_STATE = define("GeneratorState", torch.Tag.nondeterministic_seeded)
+COMPARISON_SEED = 0
+"""The seed of each random call when this machine runs a graph to compare it with eager PyTorch."""
 _KEY_WORDS = 3  # The state of the runner's generator has this many words.
 
 
@@ -137,6 +139,10 @@ def _backward(gradient: Any, query: Any, key: Any, value: Any, mask: Any, noise:
     return tuple(x.to(query.dtype).contiguous() for x in (*summed, of_scores))
 
 
+def _generator_state() -> Tensor:
+    return torch.Generator().manual_seed(COMPARISON_SEED).get_state()
+
+
 def _forward_shape(query: Any, key: Any, value: Any, *_: Any) -> Any:
     return query.new_empty(*query.shape[:-1], value.shape[-1])
 
@@ -148,6 +154,6 @@ def _backward_shapes(gradient: Any, query: Any, key: Any, value: Any, *_: Any) -
 
 torch.library.impl("idlemesh::Attention", "cpu", _forward)
 torch.library.impl("idlemesh::AttentionBackward", "cpu", _backward)
-torch.library.impl("idlemesh::GeneratorState", "default", torch.get_rng_state)
+torch.library.impl("idlemesh::GeneratorState", "default", _generator_state)
 torch.library.register_fake("idlemesh::Attention", _forward_shape)
 torch.library.register_fake("idlemesh::AttentionBackward", _backward_shapes)
