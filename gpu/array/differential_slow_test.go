@@ -34,6 +34,7 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 	if err := json.Unmarshal(readFile(t, filepath.Join(dir, "programs.json")), &all); err != nil {
 		t.Fatal(err)
 	}
+	wideTypes := map[array.DType]array.DType{array.Float32: array.Float64, array.Complex64: array.Complex128}
 	for p, steps := range all {
 		name := func(i int) string { return filepath.Join(dir, fmt.Sprint(p, "-", i)) }
 		for i, result := range interpret(steps) {
@@ -42,6 +43,8 @@ func TestRandomProgramsFollowNumPy(t *testing.T) {
 					t.Errorf("program %d, step %d: %v", p, i, err)
 				}
 				writeFile(t, name(i)+".error", []byte(err.Error()))
+			} else if wide, isNarrow := wideTypes[result.DType()]; isNarrow {
+				_ = result.AsType(wide).Save(name(i) + ".wide.npy") // If this is refused, so is each step that needs it.
 			}
 		}
 

@@ -29,6 +29,7 @@ FILE_TYPES = [
 ]
 UNIX_TIME = 1_700_000_000
 MAX_SIZE = 100_000
+NARROW, WIDE = (np.float32, np.complex64), (np.float64, np.complex128)
 
 
 def kind(x):
@@ -233,9 +234,16 @@ class Program:
         return [[x is known for known in self.values].index(True)]
 
 
+def is_untyped(name, result, typed_operands):
+    """Reports whether a result is in float32 although neither the program nor its data has named that type."""
+    if isinstance(result, str) or result.dtype not in NARROW or name in ("Load", "FromSlice", "AsType"):
+        return False
+    return not any(x.dtype in NARROW for x in typed_operands)
+
+
 def check_program(directory, p, steps):
     """Yields each step's name and verdict, and a description if it breaks the rule."""
-    results = []
+    results, untyped = [], set()
     for i, (name, *encoded) in enumerate(steps):
         error = directory / f"{p}-{i}.error"
         have = error.read_text() if error.exists() else np.load(error.with_suffix(".npy"))
@@ -244,7 +252,12 @@ def check_program(directory, p, steps):
         if any(isinstance(results[j], str) for j in used):
             yield name, "after a failure", None
             continue
+        if is_untyped(name, have, [results[j] for j in used if j not in untyped]):
+            untyped.add(i)
         operands = {j: results[j] for j in used}
+        if not isinstance(have, str) and have.dtype in WIDE:  # The package has computed these again in float64.
+            again = {j: directory / f"{p}-{j}.wide.npy" for j in untyped.intersection(used)}
+            operands |= {j: np.load(path) for j, path in again.items() if path.exists()}
         if i - 1 in used and (source := steps[i - 1])[0] in CONSTRUCTORS:
             operands[i - 1] = with_width_of(evaluate(source[0], source[1:]), results[min(used)])
         args = [operands[x[0]] if isinstance(x, list) else x for x in encoded]
