@@ -86,7 +86,7 @@ type Encoder struct {
 
 	tokenizer *tokenizer.Tokenizer
 	template  chattemplate.Template
-	members   map[string]bool // the keys of messages that the template may read
+	members   *keySet // the keys of messages that the template may read
 	length    int
 }
 

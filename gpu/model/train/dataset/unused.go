@@ -125,7 +125,7 @@ func (e *Encoder) unused(example Example) (keys []unusedKey) {
 		}
 		for _, m := range c.messages {
 			for key, value := range m {
-				if key != "role" && key != "content" && key != "weight" && string(value) != "null" && !e.members[key] {
+				if key != "role" && key != "content" && key != "weight" && string(value) != "null" && !e.members.has[key] {
 					keys = append(keys, unusedKey{"messages." + key, hasContent("messages."+key, value, nil)})
 				}
 			}
@@ -137,14 +137,17 @@ func (e *Encoder) unused(example Example) (keys []unusedKey) {
 // memberPattern matches the ways in which a template names a key of a message: m.key, m['key'] and "key" in m.
 var memberPattern = regexp.MustCompile(`\.(\w+)|['"]([\w-]+)['"]`)
 
+// A keySet is held by a pointer, which keeps an Encoder comparable.
+type keySet struct{ has map[string]bool }
+
 // membersIn returns the keys that a chat template may read. Only whole names count, because a template that reads
 // reasoning_content drops a message's reasoning.
-func membersIn(template string) map[string]bool {
+func membersIn(template string) *keySet {
 	members := map[string]bool{}
 	for _, match := range memberPattern.FindAllStringSubmatch(template, -1) {
 		members[match[1]+match[2]] = true
 	}
-	return members
+	return &keySet{members}
 }
 
 // omits reports whether a line's prompt is a text that would be lost, because the pair's own conversations replace it
