@@ -63,13 +63,15 @@ func (a *Array) Sub(x Operand) *Array {
 
 // Mul returns a·x, element by element.
 func (a *Array) Mul(x Operand) *Array {
-	return a.binary(x, func(a, b *Array) *Array {
-		if !a.isReal() || !b.isReal() {
-			return mulComplex(a.partsBeside(b), b.partsBeside(a))
-		}
-		a, b = a.pair(b)
-		return combine(kernel.Times, a, b)
-	})
+	return a.binary(x, func(a, b *Array) *Array { return guardedProduct(a, b, multiply(a, b)) })
+}
+
+func multiply(a, b *Array) *Array {
+	if !a.isReal() || !b.isReal() {
+		return mulComplex(a.partsBeside(b), b.partsBeside(a))
+	}
+	a, b = a.pair(b)
+	return combine(kernel.Times, a, b)
 }
 
 // Scale returns a·factor. Unlike Mul, it always gives floats.

@@ -19,7 +19,7 @@ func compare(f kernel.Function, x, y Operand) *Array {
 		if areStepNumbers([]*Array{a, b}) {
 			return derive(describe, a, b)
 		}
-		return compareArrays(f, a, b).derived(describe, a, b).withGuard(describe, true, a, b)
+		return compareArrays(f, a, b).derived(describe, a, b).guardedBy(guardOfComparison(describe, a, b))
 	})
 }
 
@@ -123,8 +123,19 @@ func (a *Array) logical(f kernel.Function, x Operand) *Array {
 	return try(func() *Array {
 		abort.On(a.failure())
 		b := toArray(x)
-		describe := func() (operation, []*Array) { return func(x []*Array) *Array { return compute(x[0], x[1]) }, nil }
-		return compute(a, b).withGuard(describe, false, a, b)
+		result := compute(a, b)
+		if a.maskGuard() == nil && b.maskGuard() == nil {
+			return result
+		}
+		operands := []*Array{a, b}
+		for i, v := range operands {
+			// The result stands in for data that a guard must not hold, because x op y op y is x op y.
+			if v.maskGuard() == nil && (v.formula == nil && v.isLarge() || !v.dtype.isWhole()) {
+				operands[i] = result
+			}
+		}
+		again := func(x []*Array) *Array { return compute(x[0], x[1]) }
+		return result.guardedBy(newGuard(result, again, len(operands), operands))
 	})
 }
 
@@ -145,10 +156,11 @@ func Where(condition *Array, yes, no Operand) *Array {
 
 func chooseGuarded(condition, a, b *Array) *Array {
 	hasFloat64 := a.typing == typed && a.dtype.isWide() || b.typing == typed && b.dtype.isWide()
-	if hasFloat64 && condition.guard.mayMisguard() {
-		return condition.guard.choose(condition, a, b)
+	chosen := choose(condition, a, b)
+	if g := condition.maskGuard(); hasFloat64 && g.mayMisguard() {
+		return choose(condition.redecided(g, chosen), a, b)
 	}
-	return choose(condition, a, b)
+	return chosen
 }
 
 func choose(condition, a, b *Array) *Array {

@@ -16,8 +16,9 @@ func (a *Array) AsType(t DType) *Array {
 		if !t.isValid() {
 			abort.Errorf("%v is not a type", t)
 		}
+		describe := func() (operation, []*Array) { return func(x []*Array) *Array { return x[0].as(t) }, nil }
 		if t.isWide() {
-			return a.widened().as(t)
+			return a.widened().as(t).inheritingGuards(describe, a)
 		}
 		if t.isNarrow() {
 			return a.bare().as(t)
@@ -25,7 +26,7 @@ func (a *Array) AsType(t DType) *Array {
 		if t.isInteger() && a.isRounded() {
 			a.formula.useAsIntegers()
 		}
-		return a.as(t).derived(func() (operation, []*Array) { return func(x []*Array) *Array { return x[0].as(t) }, nil }, a)
+		return a.as(t).derived(describe, a)
 	})
 }
 
@@ -35,6 +36,9 @@ func (a *Array) Widen(t DType) *Array { return a.AsType(t) }
 // as returns a typed array with the elements of a.
 func (a *Array) as(t DType) *Array {
 	abort.On(a.failure())
+	if t.isWide() {
+		a.noteWidened()
+	}
 	storage := t.storage()
 	switch {
 	case t == a.dtype && a.typing == typed:

@@ -134,11 +134,11 @@ func (a *Array) derived(describe description, values ...*Array) *Array {
 	switch {
 	case a.formula == f && !a.isStepNumber:
 	case slices.Contains(values, a):
-		return a.annotated(f, false)
+		a = a.annotated(f, false)
 	default:
 		a.formula, a.isStepNumber = f, false
 	}
-	return a
+	return a.inheritingGuards(describe, values...)
 }
 
 // formulaOf returns the formula of a result that is float32 or large, or nil if it needs none.

@@ -41,8 +41,10 @@ type formula struct {
 
 	usage    atomic.Uint32 // see decisions.go
 	hasJumps bool
-	domain   *interval // see guards.go
-	guards   []*guard  // of the operands that are masks
+
+	domain    *interval   // see guards.go
+	guards    []*guard    // of the operands that are masks
+	isWidened atomic.Bool // says that the program has the array in float64 too
 
 	mu       sync.Mutex
 	compute  operation
@@ -102,6 +104,7 @@ func (f *formula) evaluate() *Array {
 	if f.isLost() {
 		abort.On(errRounded)
 	}
+	f.isWidened.Store(true)
 	if known := f.value; known != nil {
 		if f.inFloat32 == nil {
 			f.inFloat32 = func() *Array { return known }
@@ -151,10 +154,11 @@ func (f *formula) deferFloat32() {
 	}
 }
 
-func (f *formula) hasBeenWidened() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.isRounded && f.value != nil
+// noteWidened notes that a becomes float64. An untyped array has the digits for that without its formula.
+func (a *Array) noteWidened() {
+	if a.formula != nil && a.typing == untyped {
+		a.formula.isWidened.Store(true)
+	}
 }
 
 func (a *Array) isLarge() bool { return a.re.Len() > maxSmallLen && !a.re.IsConstant() }
@@ -196,6 +200,7 @@ func (a *Array) widened() *Array {
 	if a.isRounded() {
 		return a.formula.evaluate()
 	}
+	a.noteWidened()
 	return a.bare()
 }
 

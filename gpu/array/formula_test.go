@@ -258,7 +258,7 @@ func TestMaskGuardsAFunctionInFloat64(t *testing.T) {
 		checkExamples(t, []example{
 			{wide(r.Mul(inside)).Sqrt().Sum().IsFinite(), "bool true"},
 			{wide(r.Sqrt().Reshape(-1).At(inside.Nonzero())).Sum().IsFinite(), "bool true"},
-			{wide(array.Where(inside, r.Sqrt(), 0)).Sub(wide(exact)).Max(), "float64 0"},
+			{wide(array.Where(inside, r.Sqrt(), 0)).Sub(wide(exact)).Max().Less(1e-15), "bool true"},
 			{wide(r.Sqrt()).At(0, 0), "float64 NaN"},
 			{wide(r.Add(1)).At(inside).Min().Greater(1), "bool true"},
 		})

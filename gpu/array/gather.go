@@ -84,11 +84,11 @@ func (a *Array) TakeAlong(axis int, positions *Array) *Array {
 // because the length of its result depends on the elements.
 func (a *Array) Nonzero() *Array {
 	return a.then(func() *Array {
-		mask := a.as(Bool).Reshape(a.Size())
+		mask := a.bare().as(Bool).Reshape(a.Size())
 		found := int(mask.Sum().readAs[int64](0, 1)[0])
 		// An element that is zero goes to a position beyond the result.
 		places, all := Where(mask, mask.CumSum(0).Sub(1), found), Arange(a.Size()).ExpandDims(1)
-		return Full(0, found, 1).scatter(0, places, all).Reshape(found).settled()
+		return Full(0, found, 1).scatter(0, places, all).Reshape(found).settled().guardedBy(a.maskGuard().ofPositions())
 	})
 }
 

@@ -170,6 +170,7 @@ func (m *mapping) take(args []any) {
 			abort.On(shared.err)
 		}
 	}
+	args = guardedArguments(m.parameters, args)
 	if spare := m.spare.Swap(nil); spare != nil {
 		m.arguments, m.borrowed = *spare, spare
 	} else {

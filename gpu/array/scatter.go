@@ -19,9 +19,13 @@ func (a *Array) With(value Operand, index ...Index) *Array {
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
-		return a.update(index, values, nil, func(table, numbers, rows *Array) *Array {
+		result := a.update(index, values, nil, func(table, numbers, rows *Array) *Array {
 			return table.scatter(0, numbers, rows)
 		})
+		if result.dtype.isWide() {
+			result.requireOverwritten(index)
+		}
+		return result
 	})
 }
 
