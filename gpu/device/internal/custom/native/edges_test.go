@@ -144,3 +144,25 @@ func TestVectorsKeepRowsOfEverySize(t *testing.T) {
 		}
 	}
 }
+
+func TestBranchThatNoItemTakesChangesNothing(t *testing.T) {
+	requireMachineCode(t)
+	const clz, ctz, popcnt, words = 0x67, 0x68, 0x69, 16
+	for _, count := range []byte{clz, ctz, popcnt} {
+		c := caseOf(0, counting(4), func(f *trial.Function) {
+			for word := range uint32(words) {
+				f.I32(0).I32(7).Store(ir.I32, wasm.RowAddress+4*word)
+			}
+			f.Op(trial.LocalGet, itemLocal).Op(trial.LocalGet, itemLocal).Op(multiply).Op(trial.LocalTee, counterLocal)
+			f.I32(3).Op(trial.I32Eq).Op(trial.If, trial.Void) // No square is 3.
+			f.Op(trial.LocalGet, itemLocal).Op(count).Op(trial.LocalTee, counterLocal)
+			f.Op(trial.If, trial.Void) // The store keeps the branch from becoming a selection.
+			f.I32(0).I32(1).Store(ir.I32, wasm.RowAddress+4).Op(trial.End).Op(trial.End)
+			f.I32(0).Op(trial.LocalGet, counterLocal).Store(ir.I32, wasm.RowAddress)
+		})
+		c.RowSize = 4 * words
+		if !requireInterpreters(t, count, c) {
+			t.Error("the kernel has not run in vectors")
+		}
+	}
+}

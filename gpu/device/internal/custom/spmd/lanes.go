@@ -80,6 +80,9 @@ func (b *body) eachActiveLane(x, y vector, body func(lane, x, y ir.Reg)) {
 	runAll()
 	b.jumpIf(ir.Cond{}, done)
 	b.place(ir.Label, loop)
+	if b.mayBeEmpty { // Short code also runs for an empty mask, whose first lane would lie beyond the vector.
+		b.jumpIf(b.compare(ir.Equal, left, 0), done)
+	}
 	b.repeat(func() ir.Cond {
 		run(b.scalar(ir.Ctz, left, 0))
 		b.move(left, b.scalar(ir.And, left, b.with(ir.Add, left, 1<<32-1)))
