@@ -13,7 +13,7 @@ func (a *Array) At(index ...Index) *Array {
 	return a.then(func() *Array {
 		selected := a.at(index)
 		if a.dtype.isWide() {
-			a.requireGuarded(index, selected)
+			selected = a.guardedSelection(index, selected)
 		}
 		return selected.derived(func() (operation, []*Array) {
 			return describeIndexed(func(x []*Array, index []Index) *Array { return x[0].at(index) }, index)

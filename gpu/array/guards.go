@@ -11,8 +11,8 @@ import (
 
 // A mask keeps what float32 has decided, so r > 0 may hold where r is negative in float64. This file keeps that from
 // giving NaN. A function that is computed again stays finite wherever it was, however the program guards it. For a
-// function that first runs in float64, the selection by the mask corrects or refuses the disputed elements. A mask passes
-// its guard on to what the program makes of it, such as another shape or positions.
+// function that first runs in float64, the selection by the mask corrects or refuses the disputed elements. A mask
+// passes its guard on to what the program makes of it, such as another shape or positions.
 
 var errDisputedMask = errors.New("the mask was computed in float32, which the program has not named, and selects " +
 	"an element that it would exclude in float64; give the arrays that it starts from AsType(array.Float64), or " +
@@ -23,6 +23,8 @@ const (
 	maxComparisons = 64
 	// epsilon is the least relative step that changes every float64.
 	epsilon = 0x1p-52
+	// negligible is a share of an array's largest element that the rounding errors of float64 hardly exceed.
+	negligible = 0x1p-46
 	// nearness is a relative distance that the rounding errors of float32 hardly exceed.
 	nearness = 0x1p-12
 )
@@ -339,27 +341,38 @@ func guardedArguments(parameters []parameter, args []any) []any {
 	return args
 }
 
-// requireGuarded aborts if an index has selected misguarded elements of a. It cannot drop them, because the program may
-// select from other arrays with the same mask.
-func (a *Array) requireGuarded(index []Index, selected *Array) {
+// guardedSelection returns what an index has selected from a, without misguarded elements.
+func (a *Array) guardedSelection(index []Index, selected *Array) *Array {
 	for i := range index {
-		if marks := a.disputedBy(index, i); marks != nil && misguarded(selected, marks.at(index)).anyHolds() {
-			abort.On(errDisputedMask)
+		if marks := a.disputedBy(index, i); marks != nil {
+			selected = selected.repaired(misguarded(selected, marks.at(index)))
 		}
 	}
+	return selected
 }
 
-// requireOverwritten aborts if an assignment through an index has left misguarded elements in its result a.
-func (a *Array) requireOverwritten(index []Index) {
+// guardedAssignment returns the result a of an assignment, without the misguarded elements that its index has left.
+func (a *Array) guardedAssignment(index []Index) *Array {
 	for i := range index {
-		marks := a.disputedBy(index, i)
-		if marks == nil {
-			continue
-		}
-		if misguarded(a, marks).With(false, index...).anyHolds() {
-			abort.On(errDisputedMask)
+		if marks := a.disputedBy(index, i); marks != nil {
+			a = a.repaired(misguarded(a, marks).With(false, index...))
 		}
 	}
+	return a
+}
+
+// repaired makes misguarded elements positive, and aborts unless they are zero apart from rounding. It cannot drop
+// them, because the program may select from other arrays with the same index.
+func (a *Array) repaired(isMisguarded *Array) *Array {
+	if !isMisguarded.anyHolds() {
+		return a
+	}
+	sizes := a.Abs()
+	scale := choose(sizes.IsFinite(), sizes, toArray(0)).Max()
+	if isMisguarded.And(sizes.LessEqual(scale.Mul(negligible)).Not()).anyHolds() {
+		abort.On(errDisputedMask)
+	}
+	return choose(isMisguarded, sizes.Maximum(scale.Mul(epsilon)), a)
 }
 
 // disputedBy returns the elements of a about which the types disagree in one item of an index, or nil.

@@ -2,7 +2,6 @@ package array_test
 
 import (
 	"math"
-	"strings"
 	"testing"
 
 	"idlemesh/gpu/array"
@@ -62,11 +61,6 @@ func TestMaskGuardsInEveryForm(t *testing.T) {
 					}
 					want := must(run(func(a matrix) matrix { return a.AsType(array.Float64) }))
 					have, err := run(same)
-					selectsFromFloat64 := formName == "wide" && (strings.HasPrefix(guardName, "At") || guardName == "Take" ||
-						guardName == "WithPositions")
-					if err != nil && selectsFromFloat64 && strings.Contains(err.Error(), "would exclude") {
-						continue
-					}
 					if err != nil || !(math.Abs(have-want) < 1e-5) {
 						t.Errorf("%s of r %s, at size %d: the sum is %v (%v), want %v", guardName, formName, n, have, err, want)
 					}
@@ -101,6 +95,7 @@ func TestEveryComparisonGuards(t *testing.T) {
 	data := array.FromSlice(make([]float32, r.Size())).Reshape(r.Shape()...)
 	mask := r.Greater(0).And(data.Equal(0))
 	checkExamples(t, []example{
+		{wide(r).Sqrt().Reshape(-1).At(mask.Nonzero()), "would exclude"},
 		{array.Where(mask, wide(r).Sqrt(), 0).Sum().IsFinite(), "bool true"},
 		{array.Where(mask.Not().Or(data), 0, wide(r).Log()).Sum().IsFinite(), "bool true"},
 		{wide(array.Where(mask, r.Sign(), 1)).Sub(0.5).Abs().Sub(0.5).Abs().Max().Less(1e-15), "bool true"},

@@ -23,7 +23,7 @@ func (a *Array) With(value Operand, index ...Index) *Array {
 			return table.scatter(0, numbers, rows)
 		})
 		if result.dtype.isWide() {
-			result.requireOverwritten(index)
+			return result.guardedAssignment(index)
 		}
 		return result
 	})
