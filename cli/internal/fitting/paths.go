@@ -6,12 +6,18 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 )
 
-// ResolvePath returns a path that is absolute, or else relative to dir.
+// ResolvePath returns a path that is absolute, or else relative to dir. A first element ~ is the user's home, unless
+// dir has a directory of that name. No shell expands it in a job file, and only some do in NAME=~/x.
 func ResolvePath(dir, path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
+	}
+	first, rest, _ := strings.Cut(filepath.ToSlash(path), "/")
+	if home, err := os.UserHomeDir(); err == nil && first == "~" && !IsDir(filepath.Join(dir, first)) {
+		return filepath.Join(home, rest)
 	}
 	return filepath.Join(dir, path)
 }

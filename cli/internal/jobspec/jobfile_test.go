@@ -2,6 +2,8 @@ package jobspec
 
 import (
 	"bytes"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -47,13 +49,61 @@ func TestAliasesStandForTheirValuesEverywhere(t *testing.T) {
 	}
 }
 
+func TestJobFileAcceptsWhatYAMLWritersEmit(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("USERPROFILE", home)
+	for in, want := range map[string]string{
+		"---\nshards: 2\n---\n":                 "shards 2",
+		"---\n# nothing\n---\nshards: 2\n...\n": "shards 2",
+		"null\n":                                "",
+		"gpu: null\nregion: ~\nenv:\nlabel: {a: null, b: 'null'}": "label b=null",
+
+		"base: &b {shards: 2, gpu: a, tier: gold}\n<<: *b\nshards: 3\ntier: null": "shards 3; gpu a",
+		"<<: [{<<: {gpu: a}}, {gpu: b, shards: 2}]":                               "gpu a; shards 2",
+		"label: &l {a: 1}\nenv: {<<: *l, a: 3, '<<': c}":                          "label a=1; env a=3; env <<=c",
+		"env: &e {<<: *e, a: 1}":                                                  "env a=1",
+
+		"max-total: 1.0e-05\nfuel: 6e+10\nshards: 4.0":         "max-total 0.00001; fuel 60000000000; shards 4",
+		"max-price: .5\nretries: 1_0":                          "max-price 0.5; retries 10",
+		"node: 12e3\narg: 1.0e-05\nenv: {A: 4.0}\nshards: 4.5": "node 12e3; arg 1.0e-05; env A=4.0; shards 4.5",
+
+		"input: {a: ~/x}\narg: ~/x": "input a=" + filepath.Join(home, "x") + "; arg ~/x",
+	} {
+		settings, err := parseJobFile("job.yaml", "/jobs", []byte(in))
+		var lines []string
+		for _, s := range settings {
+			lines = append(lines, s.Option+" "+s.absolute())
+		}
+		if got := strings.Join(lines, "; "); err != nil || got != want {
+			t.Errorf("%q: got %q and %v, want %q", in, got, err, want)
+		}
+	}
+}
+
+func TestDirectoryNamedTildeIsNotTheHome(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "~"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if got := (Setting{Option: "module", Text: "~/x", dir: dir}).absolute(); got != filepath.Join(dir, "~", "x") {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestParseJobFileErrors(t *testing.T) {
 	for in, want := range map[string]string{
 		"shards: 1\nshrads: 2":          `job.yaml:2: unknown key "shrads": did you mean shards?`,
 		"zzzzzzzz: 2":                   `job.yaml:1: unknown key "zzzzzzzz"`,
 		"output-dir: x":                 `job.yaml:1: unknown key "output-dir"`,
 		"\n\nshards: [1]":               "job.yaml:3: shards: expected a scalar value",
-		"shards:":                       "job.yaml:1: shards: expected a scalar value",
+		"env: {A: }":                    `job.yaml:1: env: A: write null to leave it out, or "" for that text`,
+		"input: {a: ~}":                 `or "~" for that text`,
+		"arg: [a, null]":                "job.yaml:1: arg: expected a scalar value",
+		"<<: 4":                         "job.yaml:1: <<: expected a mapping",
+		"<<: {shrads: 2}":               "did you mean shards?",
+		"shrads: &n 2\nretries: *n":     "did you mean shards?",
+		"defaults: &unused {shards: 2}": `unknown key "defaults"`,
 		"env: {A: {B: c}}":              "job.yaml:1: env: expected a scalar value",
 		"arg: {a: b}":                   "job.yaml:1: arg: expected a scalar value",
 		"env: {a=b: c}":                 `job.yaml:1: env: "a=b": a name must not contain =`,
@@ -68,7 +118,7 @@ func TestParseJobFileErrors(t *testing.T) {
 		"shards: [":                     "line 1",
 		"arg: &a [x]\nenv: *a":          `job.yaml:1: env: "x": expected NAME=VALUE or a mapping`,
 		"? {a: b}\n: c":                 "unknown key",
-		"a: &a [*a]":                    "",
+		"arg: &a [*a]":                  "",
 		strings.Repeat("[", 20_000):     "",
 		"shards: !!binary gIGC\nx: 1\n": "",
 	} {
@@ -120,6 +170,7 @@ func TestWriteJobFile(t *testing.T) {
 func FuzzParseJobFile(f *testing.F) {
 	f.Add([]byte("module: m.wasm\ninput: {a: b}\narg: [c]\nshards: 4\n"))
 	f.Add([]byte("env: {A: &x 1, B: *x}"))
+	f.Add([]byte("<<: {env: ['<<=1'], fuel: 1e3, gpu: ~}\n---\n"))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		got, err := parseJobFile("job.yaml", "/jobs", in)
 		if err != nil {
