@@ -35,6 +35,7 @@ var withoutEffect = []string{
 	"messages.weight", ".annotations", ".status", ".signature", ".logprobs", ".tool_calls.type", ".index", ".id",
 	".source.type", ".source.media_type", ".parsed", ".parsed_arguments", ".caller", ".phase", ".encrypted_content",
 	".citations", ".refusal", ".provider_specific_fields",
+	"messages.content.data", // This is the ciphertext of a redacted_thinking block.
 }
 
 // neutralValues lists the fields that change an answer only with other values than these, which are in JSON.

@@ -81,6 +81,7 @@ func TestHistoriesOfAgentsAreAccepted(t *testing.T) {
 			`"tools":[{"type":"function","name":"f","description":"d","strict":false,"parameters":` + schema + `}]`,
 		messages: `"metadata":{"user_id":"u"},"system":[{"type":"text","text":"s","cache_control":{"type":"ephemeral"}}],` +
 			`"messages":[{"role":"user","content":"Hi"},{"role":"assistant","content":[` +
+			`{"type":"redacted_thinking","data":"x"},` +
 			`{"type":"thinking","thinking":"a","signature":"s"},{"type":"text","text":"a","citations":[]},` +
 			`{"type":"tool_use","id":"1","name":"f","input":{},"caller":{"type":"direct"}}]},` +
 			`{"role":"user","content":[{"type":"tool_result","tool_use_id":"1","content":"b","is_error":false}]}],` +
