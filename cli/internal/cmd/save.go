@@ -44,7 +44,7 @@ func (t commands) save(
 	}
 	if out.root.Name() != dir {
 		dir = out.root.Name()
-		t.Notice(message.LeftoverFiles, "output", "the job has failed, so its results go to "+dir)
+		t.Notice(message.LeftoverFiles, "output", "the job has not succeeded, so its results go to "+dir)
 	}
 	var errs []error
 	for i, x := range o.tasks {
