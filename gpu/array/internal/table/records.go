@@ -21,15 +21,17 @@ type recordReader struct {
 	line      int            // of the last row
 	wholeSize int            // the bytes of the whole lines that parse may read, or zero if they have not been counted
 
+	hasPreamble          bool // Titles, comments or other lines above the table have been passed.
 	mayHaveDecimalCommas bool // in the last row, whose cells are separated by commas
 }
 
-// newRecordReader opens a file as a table, and reads up to its header or its first row.
-func newRecordReader(file *io.SectionReader) *recordReader {
+// newRecordReader opens a file as a table, and reads up to its header or its first row. The column is the name of
+// the only one that will be read, or empty.
+func newRecordReader(file *io.SectionReader, column string) *recordReader {
 	table, err := textfile.OpenTable(textfile.NewReader(io.NewSectionReader(file, 0, file.Size()), nil))
 	check(err)
 	if table.Separator == 0 {
-		table.Separator = detectSeparator(table.Sample())
+		table.Separator = separatorFor(table, column)
 	}
 	r := &recordReader{Table: table}
 	rows := table.Preview(table.Separator, 2*textfile.MaxTitleRows)
@@ -42,6 +44,7 @@ func newRecordReader(file *io.SectionReader) *recordReader {
 		_, err := table.Next()
 		check(err)
 	}
+	r.hasPreamble = table.Line > 0
 	if r.width == 1 {
 		table.ExpectOneColumn()
 	}
@@ -85,6 +88,23 @@ func (r *recordReader) countTitles(rows []textfile.Row) (n int) {
 			"remove the title, or begin the file with the line sep=;", rows[n-1].Line)
 	}
 	return n
+}
+
+// separatorFor returns a table's separator. Beside a named column there may be texts, in which writers leave the other
+// separators unquoted, as in Action|Comedy. So the separator must then also give a row with that name.
+func separatorFor(table *textfile.Table, column string) rune {
+	usual := detectSeparator(table.Sample())
+	if column == "" {
+		return usual
+	}
+	hasName := func(row textfile.Row) bool { return slices.Contains(row.Cells, column) }
+	// A space is no alternative, because the name may be only a word of the true one.
+	for _, separator := range string(usual) + strings.TrimSuffix(textfile.Separators, " ") {
+		if slices.ContainsFunc(table.Preview(separator, textfile.MaxTitleRows+1), hasName) {
+			return separator
+		}
+	}
+	return usual
 }
 
 // detectSeparator returns the separator that most lines of a sample have outside quotes.

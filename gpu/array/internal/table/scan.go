@@ -58,7 +58,7 @@ const DetectHeader = -1
 // Scan checks a file that has some rows of header, the first of which names the columns. If name is not empty, only the
 // column with that name is read.
 func Scan(file *io.SectionReader, name string, headerRows int) *Table {
-	s := scanner{Table: &Table{file: file}, records: newRecordReader(file), isNamed: name != ""}
+	s := scanner{Table: &Table{file: file, name: name}, records: newRecordReader(file, name), isNamed: name != ""}
 	s.shortest.cells = math.MaxInt
 	s.records.plain.onlyChecks = true
 	cells := s.records.next()
@@ -78,6 +78,10 @@ func Scan(file *io.SectionReader, name string, headerRows int) *Table {
 	for i := 0; i < s.headerRows && cells != nil; i++ {
 		if i == 0 {
 			s.readHeader(cells, name)
+		}
+		if headerRows != DetectHeader && s.records.hasPreamble && s.mayBeData(cells, i == 0) {
+			abort.Errorf("line %d has numbers, and ?header=%d counts from below the title or comments; "+
+				"lower it if that line is data, or else remove the lines above the table", s.records.line, headerRows)
 		}
 		cells = s.records.next()
 	}
@@ -135,6 +139,21 @@ func (s *scanner) isHeader(cells []string) bool {
 		refuseCounting(s.records.line)
 	}
 	return hasText
+}
+
+// mayBeData reports whether a row of the header has only numbers in the columns that are read. A first row for which
+// isHeader advises ?header=1 does not count.
+func (s *scanner) mayBeData(cells []string, isFirst bool) bool {
+	cells = cells[:filledLen(cells)]
+	isName := func(cell string) bool { return isText(cell) || booleanDigit(cell) != "" }
+	if isFirst && (s.isNamed || s.start > 0 || countsUp(cells) || slices.ContainsFunc(cells, isName)) {
+		return false
+	}
+	cells = cells[min(s.start, len(cells)):]
+	if s.isNamed {
+		cells = cells[:min(1, len(cells))]
+	}
+	return slices.ContainsFunc(cells, looksLikeValue) && !slices.ContainsFunc(cells, isText)
 }
 
 const headerChoice = "add ?header=1 to the path if it is a header, or ?header=0 if it is data"

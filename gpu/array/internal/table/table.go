@@ -28,6 +28,7 @@ type Table struct {
 	Notices []string
 
 	file       *io.SectionReader
+	name       string // of the only column that is read, or empty
 	headerRows int
 	mark       mark
 	start, end int     // the range of columns that is read
@@ -86,7 +87,7 @@ func (t *Table) readCells[T int64 | float64](start int, dst []T, parse func(cell
 }
 
 func (t *Table) rewind() {
-	t.records = newRecordReader(t.file)
+	t.records = newRecordReader(t.file, t.name)
 	t.rowEnd = 0
 	for range t.headerRows {
 		t.records.next()
