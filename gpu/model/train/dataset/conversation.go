@@ -189,9 +189,22 @@ func (e *Encoder) reply(c *conversation, i int) (s sample, err error) {
 	s = newSample(e.tokenizer, prompt, text)
 	for j, token := range s.tokens {
 		if s.scored[j] && e.tokenizer.Ends(token) { // Generation stops here, so the rest is not the model's to write.
-			return sample{s.tokens[:j+1], s.scored[:j+1]}, nil
+			return sample{s.tokens[:j+1], s.scored[:j+1]}, e.refuseEarlyEnd(c, i)
 		}
 	}
 	s.appendEOS(e.tokenizer)
 	return s, nil
+}
+
+// refuseEarlyEnd fails if the text of reply i goes on after a token that ends generation, as HTML's </s> may be. The
+// rest of the reply would be dropped.
+func (e *Encoder) refuseEarlyEnd(c *conversation, i int) error {
+	var content string
+	_ = json.Unmarshal(c.messages[i]["content"], &content) // flattenContent has made it a string.
+	tokens := e.tokenizer.Encode(strings.TrimSpace(content))
+	if end := slices.IndexFunc(tokens, e.tokenizer.Ends); end >= 0 && end < len(tokens)-1 {
+		return fmt.Errorf("the reply %.60q goes on after one of the model's end tokens, such as </s> or <|im_end|>; "+
+			"remove that token from its text", content)
+	}
+	return nil
 }

@@ -43,8 +43,8 @@ func TestReadNamesWhatIsWrong(t *testing.T) {
 	}
 }
 
-// encode returns the sequences of one line as text, in which a dot replaces each token that is not a target.
-func encode(t *testing.T, template, line string, length int) (texts []string, truncated int) {
+// load returns a tokenizer of bytes in which $ ends a reply, and the example in a line.
+func load(t *testing.T, template, line string) (*tokenizer.Tokenizer, dataset.Example) {
 	t.Helper()
 	pieces := append(tokenizer.Bytes(), "$")
 	pieces['$'] = "unused"
@@ -57,8 +57,25 @@ func encode(t *testing.T, template, line string, length int) (texts []string, tr
 	if err != nil || unread != nil {
 		t.Fatal(err, unread)
 	}
+	return tok, examples[0]
+}
+
+func TestReplyIsNotCutAtAnEndTokenInItsText(t *testing.T) {
+	for reply, isRefused := range map[string]bool{"B$C": true, "B$ ": false} {
+		tok, example := load(t, `{% for m in messages %}{{ m.content }}${% endfor %}`,
+			`{"messages": [{"role": "user", "content": "a$a"}, {"role": "assistant", "content": "`+reply+`"}]}`)
+		if got, err := dataset.NewEncoder(tok, 99).Sequences(example); (err != nil) != isRefused {
+			t.Errorf("%q: got %v, %v", reply, got, err)
+		}
+	}
+}
+
+// encode returns the sequences of one line as text, in which a dot replaces each token that is not a target.
+func encode(t *testing.T, template, line string, length int) (texts []string, truncated int) {
+	t.Helper()
+	tok, example := load(t, template, line)
 	e := dataset.NewEncoder(tok, length)
-	sequences, err := e.Sequences(examples[0])
+	sequences, err := e.Sequences(example)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,8 @@ type unusedKey struct {
 var contentKeys = []string{
 	"system", "instruction", "input", "context", "question", "history", "prompt", "tools", "chosen", "rejected",
 	"choices", "options", "messages.tool_calls", "messages.reasoning_content", "messages.reasoning", "messages.thinking",
+	"completion", "instructions", "system_prompt", "system_message", "functions", "messages.function_call",
+	"image", "images", "audio", "audios", "video", "videos", "messages.images",
 }
 
 // classify says of each unused key of a line whether it has content.
@@ -57,10 +59,18 @@ func hasContent(key string, value json.RawMessage, used []string) bool {
 	return slices.ContainsFunc(textsIn(value, !mayBeLabel), func(text string) bool {
 		text = strings.TrimSpace(text)
 		if isLabel(text) { // So short a text may occur in another by chance.
-			return text != "" && !mayBeLabel && !slices.Contains(used, text)
+			return text != "" && !mayBeLabel &&
+				!slices.ContainsFunc(used, func(other string) bool { return hasField(other, text) })
 		}
 		return !slices.ContainsFunc(used, func(other string) bool { return strings.Contains(other, text) })
 	})
+}
+
+// hasField reports whether a text has a value as a prompt's template inserts it: on lines of its own, or after a label
+// such as "Input: ".
+func hasField(text, value string) bool {
+	text = "\n" + strings.TrimSpace(text) + "\n"
+	return strings.Contains(text, "\n"+value+"\n") || strings.Contains(text, ": "+value+"\n")
 }
 
 // isLabel reports whether a text is a few words, or one word of ASCII such as an ID, a hash or a URL.

@@ -45,6 +45,13 @@ func TestContentThatWouldBeLostIsFound(t *testing.T) {
 		`{"prompt":"a","completion":"b","choices":[12,15],"id":7}`: "choices",
 		`{"prompt":"a","completion":"b","input":{"t":20}}`:         "input",
 		`{"prompt":"7","completion":"b","input":7,"context":[]}`:   "",
+
+		`{"prompt":"Name a fruit.\nInput: red\n","completion":"b","instruction":"Name a fruit.","input":"red"}`: "",
+
+		`{"prompt":"Name a red fruit.","completion":"b","input":"red"}`:        "input",
+		`{"prompt":"<image> What is it?","completion":"b","images":["1.png"]}`: "images",
+		`{"completion":"yes",` + chat(`"name":"n"`)[1:]:                        "completion",
+		chat(`"function_call":{"name":"f","arguments":"{}"}`):                  "messages.function_call",
 	} {
 		all, err := dataset.Read(strings.NewReader(line))
 		if err != nil {
