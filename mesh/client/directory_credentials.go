@@ -52,9 +52,16 @@ var (
 	templateWords        = []string{"example", "sample", "template"}
 )
 
+// backupExtensions are what editors, Terraform and people append to the name of a copy.
+var backupExtensions = []string{".bak", ".backup", ".old", ".orig", ".save", ".tmp"}
+
+// isCredentialName reports whether a file has the name of a credential, or of a backup of one.
 func isCredentialName(name string) bool {
-	base := strings.ToLower(path.Base(name))
+	base := strings.TrimRight(strings.ToLower(path.Base(name)), "~")
 	extension := path.Ext(base)
+	if slices.Contains(backupExtensions, extension) {
+		return isCredentialName(strings.TrimSuffix(base, extension))
+	}
 	if extension == ".env" || strings.HasPrefix(base, ".env.") {
 		isTemplate := func(word string) bool { return slices.Contains(templateWords, word) }
 		return !slices.ContainsFunc(strings.Split(base, "."), isTemplate)

@@ -291,9 +291,11 @@ func TestCredentialsAreFoundByTheirContent(t *testing.T) {
 		"sts": `{"SecretAccessKey": "` + word(40) + `"}`, "openai": "sk-" + word(20) + "T3BlbkFJ" + word(20),
 		"gemini": "AIza" + word(35) + "\n", "config.py": `GOOGLE_API_KEY = "AIza` + word(35), "npm": "npm_" + word(36),
 		"app": "ghs_" + word(36), "stripe": "sk_live_" + word(24), "prod.env": "A=b", "CERT.PFX": "",
+		"terraform.tfstate.backup": "{}", "secrets.yaml~": "a: b", "prod.env.bak": "A=b", ".env~": "A=b",
 	}
 	harmless := map[string]string{
 		"public": strings.ReplaceAll(key, "EC PRIVATE", "PUBLIC"), ".env.example": "A=", "sample.env": "A=",
+		"data.csv.bak": "1", "~": "", ".old": "",
 		"shop.html": `Stripe("pk_live_` + word(24) + `") <script src="maps?key=AIza` + word(35),
 		"manual":    "A key starts with -----BEGIN PRIVATE KEY----- and a token with hf_. " + word(64),
 	}
