@@ -100,8 +100,8 @@ func readJob(r *http.Request) (*jobspec.Options, error) {
 		if i < len(names) {
 			name = cmp.Or(strings.TrimSpace(names[i]), name)
 		}
-		if name == "." || name == ".." || strings.Contains(name, "/") {
-			return nil, term.Usage("", "invalid input name %q: use a file name without a directory", name)
+		if !jobspec.IsFileName(name) {
+			return nil, term.Usage("", "invalid input name %q: use a file name without a slash or a backslash", name)
 		}
 		if r.FormValue("bundled") == "search" { // It reads a directory, which a form cannot send.
 			name = "corpus/" + name

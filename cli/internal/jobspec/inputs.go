@@ -20,6 +20,11 @@ import (
 // maxPiped limits an input from a pipe, which is held in memory.
 const maxPiped = 1 << 30
 
+// IsFileName reports whether a job can read an input or a secret under a name.
+func IsFileName(name string) bool {
+	return name != "." && fs.ValidPath(name) && !strings.ContainsAny(name, "/\\\x00")
+}
+
 func setInput(d *Options, s Setting) error {
 	name, path, err := Pair(s.Text)
 	switch {
@@ -27,7 +32,7 @@ func setInput(d *Options, s Setting) error {
 		return fmt.Errorf("%q: expected NAME=PATH", s.Text)
 	case path == "":
 		return fmt.Errorf("%q: the path is empty", s.Text)
-	case name == "." || name == ".." || strings.ContainsAny(name, "/\\"):
+	case !IsFileName(name):
 		return fmt.Errorf("%q: the name must be a single path element", name)
 	}
 	for _, x := range d.Inputs {

@@ -29,7 +29,7 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 	switch {
 	case err != nil || path == "":
 		return fmt.Errorf("%q: expected NAME=PATH", text)
-	case name == "." || name == ".." || strings.ContainsAny(name, "/\\"):
+	case !IsFileName(name):
 		return fmt.Errorf("%q: the name must be a single path element", name)
 	}
 	f, err := os.Open(fitting.ResolvePath(dir, path))
