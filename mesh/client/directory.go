@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -67,12 +68,15 @@ func (in Input) List() (Listing, error) {
 	if l.skip, err = parsePatterns(in.Skip); err != nil {
 		return Listing{}, err
 	}
-	err = l.addDirectory(member{name: ".", disk: diskPath(in.Dir), isNamed: true}, top)
+	named := diskPath(in.Dir)
+	root := member{name: ".", disk: resolve(named), isNamed: true}
+	err = l.addDirectory(root, top)
 	if err == nil {
 		err = l.addLinks()
 	}
+	topNames := []string{in.Name, filepath.Base(filepath.Clean(named)), path.Base(root.disk)}
 	for _, p := range l.skip {
-		err = cmp.Or(err, p.refuseMissed(top, l.Files), p.refuseList(l.Files))
+		err = cmp.Or(err, p.refuseMissed(top, topNames, l.Files), p.refuseList(l.Files))
 	}
 	if err == nil {
 		err = l.refuseUndecided()
@@ -334,7 +338,7 @@ func (l *lister) refuseUndecided() error {
 	return fmt.Errorf("decide with --send PATTERN or --skip PATTERN what to upload; %s", strings.Join(parts, "; "))
 }
 
-// diskPath returns where a file system is on disk, or "" if it is not.
+// diskPath returns the path by which a file system was opened, or "" if it is not on disk.
 func diskPath(fsys fs.FS) string {
 	top, err := fsys.Open(".")
 	if err != nil {
@@ -345,7 +349,7 @@ func diskPath(fsys fs.FS) string {
 	if !ok {
 		return ""
 	}
-	return resolve(onDisk.Name())
+	return onDisk.Name()
 }
 
 // resolve returns an absolute path with slashes and without links, or "" if there is none.

@@ -94,20 +94,28 @@ func matchElements(elements []string, name string, match func(element, name stri
 	return match(elements[0], first) && matchElements(elements[1:], rest, match)
 }
 
-// refuseMissed fails if a pattern of Skip, read as a path from the working directory, names a file that would be sent.
-// That is how a shell completes it, and the user would believe the file to be left out.
-func (p pattern) refuseMissed(top fs.FileInfo, files []File) error {
+// refuseMissed fails if a pattern of Skip, read as a path that leads through the input's top, names a file that would
+// be sent. The user would believe that file to be left out. A shell completes such a path from the working directory.
+// One that starts elsewhere, as at a job file or at ~, shows by one of the top's names in a pattern without a match.
+func (p pattern) refuseMissed(top fs.FileInfo, topNames []string, files []File) error {
 	if p.elements[0] == "**" {
 		return nil
 	}
-	elements := pathBelow(top, p.text)
-	if elements == nil || slices.Equal(elements, p.elements) {
-		return nil
+	readings := [][]string{pathBelow(top, p.text)}
+	for i, element := range p.elements {
+		if !p.hasMatched.Load() && slices.Contains(topNames, element) {
+			readings = append(readings, p.elements[i+1:])
+		}
 	}
-	if name := firstMatch(elements, files); name != "" {
-		return fmt.Errorf("--skip %s would not leave out %s, because a pattern starts at the top of each input; "+
-			"write /%s to leave it out, or **/%s to keep it",
-			p.text, name, path.Join(elements...), path.Join(p.elements...))
+	for _, elements := range readings {
+		if len(elements) == 0 || slices.Equal(elements, p.elements) {
+			continue
+		}
+		if name := firstMatch(elements, files); name != "" {
+			return fmt.Errorf("--skip %s would not leave out %s, because a pattern starts at the top of each input; "+
+				"write /%s to leave it out, or **/%s to keep it",
+				p.text, name, path.Join(elements...), path.Join(p.elements...))
+		}
 	}
 	return nil
 }

@@ -261,6 +261,23 @@ func TestSkipThatIsAPathFromTheWorkingDirectoryIsRefused(t *testing.T) {
 	}
 }
 
+// A path in a job file starts at that file, which need not be in the working directory.
+func TestSkipThatIsAPathFromElsewhereIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"data/private/a", "data/log", "data/data/log"} {
+		plant(t, dir, name, "")
+	}
+	for pattern, isRefused := range map[string]bool{
+		"data/private": true, "~/project/data/private/": true, "../data/p*": true, "/in/corpus/private": true,
+		"data/log": false, "data/gone": false, "other/private": false, "**/data/private": false,
+	} {
+		_, err := client.Input{Name: "corpus", Dir: os.DirFS(filepath.Join(dir, "data")), Skip: []string{pattern}}.List()
+		if isRefused != (err != nil) {
+			t.Errorf("%s: got %v", pattern, err)
+		}
+	}
+}
+
 func TestSkipThatIsAListIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"private/a", "b.log", "old private/c", "x,b.log"} {
