@@ -34,6 +34,8 @@ type Listing struct {
 	// Hidden and Keys are the paths that are left out because they are known to be no data. The former belong to tools,
 	// as .git does, and the latter are homes of meshctl.
 	Hidden, Keys []string
+	// Superseded are the paths of Input.Superseded that are left out.
+	Superseded []string
 }
 
 // A File is a member of an input directory, with its metadata at the time of listing.
@@ -78,6 +80,9 @@ func (in Input) List() (Listing, error) {
 	for _, p := range l.skip {
 		err = cmp.Or(err, p.refuseMissed(top, topNames, l.Files), p.refuseList(l.Files))
 	}
+	if l.sendsSuperseded && l.Superseded != nil {
+		l.ask(ignoredDoubt, l.Superseded...)
+	}
 	if err == nil {
 		err = l.refuseUndecided()
 	}
@@ -87,7 +92,10 @@ func (in Input) List() (Listing, error) {
 	return l.Listing, nil
 }
 
-const credentialDoubt = "credentials, which --send takes only by name and without wildcards"
+const (
+	credentialDoubt = "credentials, which --send takes only by name and without wildcards"
+	ignoredDoubt    = "ignored by git"
+)
 
 type lister struct {
 	Listing
@@ -98,6 +106,8 @@ type lister struct {
 	sent        pathSet             // the paths on disk of what the input contains
 	undecided   map[string][]string // names, by the reason for asking
 	buffer      []byte              // for the search for credentials
+
+	sendsSuperseded bool // One of Input.Superseded is sent although Send does not match it.
 }
 
 // A pathSet hashes its paths only when it is asked for one, which never happens in a directory without links.
@@ -210,7 +220,7 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 		m.doubt, m.doubted = "", ""
 	case m.doubt != "":
 	case m.git.ignored[m.disk]:
-		m.doubt = "ignored by git"
+		m.doubt = ignoredDoubt
 	case isUnknownDotFile(e.Name()) && !hubSnapshot.MatchString(m.disk):
 		m.doubt = "dot files, all of which --hidden sends"
 	}
@@ -223,6 +233,9 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 		}
 	}
 	switch {
+	case m.doubt == ignoredDoubt && m.isRegular && l.in.Superseded[m.name]:
+		l.Superseded = append(l.Superseded, m.name)
+		return nil
 	case m.doubt != "" && !e.IsDir() && m.doubted == m.name && isCredentialName(m.name):
 		l.ask(credentialDoubt, m.name)
 		return nil
@@ -281,6 +294,7 @@ func (l *lister) addFile(m member) error {
 	default:
 		l.sent.add(m.disk)
 		l.Files = append(l.Files, File{m.name, info})
+		l.sendsSuperseded = l.sendsSuperseded || !m.isChosen && l.in.Superseded[m.name]
 	}
 	return nil
 }
@@ -312,8 +326,10 @@ func (l *lister) addLinks() error {
 	return nil
 }
 
-// ask notes a path that needs the user's decision.
-func (l *lister) ask(reason, name string) { l.undecided[reason] = append(l.undecided[reason], name) }
+// ask notes paths that need the user's decision.
+func (l *lister) ask(reason string, names ...string) {
+	l.undecided[reason] = append(l.undecided[reason], names...)
+}
 
 // isReported reports whether the refusal already names a directory, so that the rest of it need not be read.
 func (l *lister) isReported(dir member) bool {

@@ -120,6 +120,9 @@ type Input struct {
 	// Hidden adds the pattern ".*" to Send.
 	Hidden bool
 	Links  Links
+	// Superseded holds the paths in Dir of the earlier results that this job's results will replace. Those that git
+	// ignores are left out without a decision, unless that would send a part of them unasked.
+	Superseded map[string]bool
 	// Listing, if not nil, is a result of List, which the upload then need not repeat.
 	Listing *Listing
 	// Public stores the input unencrypted, once for all tenants. Anyone who knows its hash can then read it, and

@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -28,6 +29,9 @@ import (
 // directory holds a lock on it, so it is rewritten in place and never renamed. During a save, it grows by an
 // outputIndex for each file, so that the next job moves those files aside even if the process is killed.
 const indexName = ".outputs.json"
+
+// These prefixes start the names of the subdirectories for earlier results, and for those of a failed job.
+const asidePrefix, failedPrefix = "earlier-", "failed-"
 
 type outputIndex struct {
 	Job   string            `json:"job"`
@@ -79,7 +83,7 @@ func openOutputDir(ctx context.Context, dir string, job savedJob) (*outputDir, e
 	case job.hasFailed && !d.isEmpty():
 		d.release()
 		job.hasFailed = false
-		return openOutputDir(ctx, filepath.Join(dir, "failed-"+job.id), job)
+		return openOutputDir(ctx, filepath.Join(dir, failedPrefix+job.id), job)
 	default:
 		err = d.moveResults(earlier, job)
 	}
@@ -110,10 +114,35 @@ func lockOutputDir(ctx context.Context, dir string) (d *outputDir, earlier outpu
 		d.release()
 		return nil, earlier, err
 	}
-	// A damaged index lists nothing, so only files in the way move.
-	for decoder := json.NewDecoder(d.indexFile); decoder.Decode(&earlier) == nil; {
+	return d, readIndex(d.indexFile), nil
+}
+
+// readIndex returns what an index lists. A damaged one lists nothing, so that only files in the way move.
+func readIndex(r io.Reader) (index outputIndex) {
+	for decoder := json.NewDecoder(r); decoder.Decode(&index) == nil; {
 	}
-	return d, earlier, nil
+	return index
+}
+
+// savedResults returns the paths, without links, of what earlier jobs have saved in an output directory. That includes
+// the results that have moved aside, and those of failed jobs.
+func savedResults(dir string) (paths []string) {
+	if dir == "" {
+		return nil
+	}
+	if dir = realPath(dir); dir == "" {
+		return nil
+	}
+	for _, pattern := range []string{".", asidePrefix + "*", failedPrefix + "*"} {
+		indexes, _ := fs.Glob(os.DirFS(dir), path.Join(pattern, indexName))
+		for _, index := range indexes {
+			text, _ := os.ReadFile(filepath.Join(dir, index)) // The files of an unreadable index need a decision.
+			for name := range readIndex(bytes.NewReader(text)).Files {
+				paths = append(paths, filepath.Join(dir, path.Dir(index), name))
+			}
+		}
+	}
+	return paths
 }
 
 func (d *outputDir) isEmpty() bool {
@@ -159,7 +188,7 @@ func (d *outputDir) isDirectory(name string) bool {
 
 func (d *outputDir) moveAside(name string) error {
 	for n := 1; d.aside == ""; n++ {
-		candidate := fmt.Sprint("earlier-", n)
+		candidate := fmt.Sprint(asidePrefix, n)
 		if d.taken[candidate] {
 			continue
 		}

@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +17,9 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"idlemesh/cli/internal/jobspec"
+	"idlemesh/cli/internal/term"
 )
 
 type fatalf interface{ Fatalf(string, ...any) }
@@ -105,6 +110,41 @@ func TestOnlyResultsThatTheJobHasReadStay(t *testing.T) {
 	}
 	if got := textsIn(dir); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestIgnoredOutputDirectoryInAnInputNeedsNoDecision(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	if out, err := exec.Command("git", "init").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	createFile("data.csv", "1")
+	saveFiles(t, "out", "first", map[string]string{"model.bin": "old", "plots/loss": "plot"})
+	saveFiles(t, "out", "second", map[string]string{"model.bin": "new", "stdout": "text"})
+	saveJob(t, "out", savedJob{id: "bad", hasFailed: true}, map[string]string{"model.bin": "half"})
+	for _, c := range []struct{ ignored, outputDir, send, ownFile, want string }{
+		{"/out/", "out", "", "", "[.gitignore data.csv]"},
+		{"out/*", "./out/", "", "", "[.gitignore data.csv]"},
+		{"/out/", "out", "out/model.bin", "", "[.gitignore data.csv out/model.bin]"},
+		{"/out/", "other", "", "", "ignored by git: out"},
+		{"/out/", "", "", "", "ignored by git: out"},
+		{"*.bin", "out", "", "", "out/model.bin"},
+		{"/out/", "out", "", "out/notes", "ignored by git: out"},
+	} {
+		os.WriteFile(".gitignore", []byte(c.ignored), 0o666)
+		createFile(c.ownFile, "mine")
+		settings := []jobspec.Setting{{Option: "input", Text: "d=" + dir}, {Option: "send", Text: cmp.Or(c.send, "none")}}
+		job, err := jobspec.Read(settings)
+		if err != nil {
+			t.Fatal(err)
+		}
+		job.Supersede(settings, savedResults(c.outputDir))
+		err = jobspec.ListDirectories(term.Terminal{Err: io.Discard}, job.Inputs)
+		got := fmt.Sprint(job.LocalSources(settings)[dir], err)
+		if !strings.Contains(got, c.want) || (err == nil) != strings.HasPrefix(c.want, "[") {
+			t.Errorf("%+v: got %s", c, got)
+		}
 	}
 }
 

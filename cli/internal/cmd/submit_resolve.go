@@ -61,6 +61,7 @@ func (t commands) resolveSubmission(c *cli.Context) (submission, error) {
 	if err := s.Pipe(t.In); err != nil {
 		return s, err
 	}
+	s.Supersede(s.settings, savedResults(c.String("output-dir")))
 	if err := jobspec.ListDirectories(t.Terminal, s.Inputs); err != nil {
 		return s, err
 	}

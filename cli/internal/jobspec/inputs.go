@@ -150,6 +150,9 @@ func ListDirectories(t term.Terminal, inputs []client.Input) error {
 		if names := slices.Concat(listing.Keys, listing.Hidden); len(names) > 0 {
 			t.State("input", fmt.Sprintf("%s: left out what is no data: %s", in.Name, someOf(names)))
 		}
+		if names := listing.Superseded; len(names) > 0 {
+			t.State("input", fmt.Sprintf("%s: left out the results that this job replaces: %s", in.Name, someOf(names)))
+		}
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package jobspec
 
 import (
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -41,6 +42,23 @@ func (d *Options) LocalSources(settings []Setting) map[string][]string {
 	}
 	delete(sources, "")
 	return sources
+}
+
+// Supersede tells each input directory which of its files are among some earlier results, whose paths have no links.
+func (d *Options) Supersede(settings []Setting, results []string) {
+	for _, s := range settings {
+		name, path, _ := strings.Cut(s.absolute(), "=")
+		i := slices.IndexFunc(d.Inputs, func(in client.Input) bool { return in.Name == name && in.Dir != nil })
+		if s.Option != "input" || i < 0 {
+			continue
+		}
+		dir, _ := filepath.EvalSymlinks(path) // If that fails, so does the listing.
+		for _, result := range results {
+			if member, err := filepath.Rel(dir, result); err == nil && filepath.IsLocal(member) {
+				Put(&d.Inputs[i].Superseded, filepath.ToSlash(member), true)
+			}
+		}
+	}
 }
 
 func listedPaths(in client.Input) (paths []string) {
