@@ -141,6 +141,7 @@ type member struct {
 	isChosen  bool // Send matches it or a directory above it.
 	isSkipped bool // So does Skip.
 	isNoData  bool
+	hasVenv   bool // It is a directory that a virtual environment shares with other files.
 	isAlias   bool // A link leads to it, but it has a place of its own in the input, where it has been decided.
 
 	// If doubt is not empty, the user must decide for that reason. The topmost such path is doubted.
@@ -161,7 +162,11 @@ func (l *lister) addDirectory(dir member, info fs.FileInfo) error {
 		return err
 	}
 	dir.ancestors = append(slices.Clip(dir.ancestors), info)
-	isCheckout := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ".git" })
+	has := func(name string) bool {
+		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
+	}
+	isCheckout := has(".git")
+	dir.hasVenv = !dir.isNamed && !dir.isNoData && has(venvMarker)
 	mayBeTracked := dir.doubted == "" && !dir.isAlias // A submodule may be below a dot directory.
 	if dir.disk != "" && mayBeTracked && (dir.isNamed || isCheckout) {
 		if dir.git, err = askGit(dir.disk); err != nil {
@@ -219,8 +224,10 @@ func (l *lister) add(dir member, e fs.DirEntry) error {
 	case m.isChosen, m.isAlias:
 		m.doubt, m.doubted = "", ""
 	case m.doubt != "":
-	case m.git.ignored[m.disk]:
+	case m.git.ignores(m.disk):
 		m.doubt = ignoredDoubt
+	case dir.hasVenv && slices.Contains(venvParts, e.Name()) && !slices.Contains(gitNames, e.Name()):
+		m.doubt = "parts of a virtual environment beside other files"
 	case isUnknownDotFile(e.Name()) && !hubSnapshot.MatchString(m.disk):
 		m.doubt = "dot files, all of which --hidden sends"
 	}

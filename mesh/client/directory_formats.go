@@ -14,8 +14,30 @@ var toolNames = []string{
 	".pytest_cache", ".ruff_cache", ".tox", ".nox", ".idea", ".vscode", ".DS_Store", ".outputs.json",
 }
 
-// toolMarkers are the files that show a directory of any name to be a virtual environment of Python or of conda.
-var toolMarkers = []string{"pyvenv.cfg", "conda-meta/history"}
+// venvMarker shows that a directory has a virtual environment of Python.
+const venvMarker = "pyvenv.cfg"
+
+// venvParts are the names that venv, virtualenv, uv and most packages create at the top of a virtual environment.
+var venvParts = []string{
+	venvMarker, "bin", "etc", "include", "lib", "lib64", "man", "share", "Include", "Lib", "Scripts", "CACHEDIR.TAG",
+	".gitignore", ".lock",
+}
+
+// venvName matches the names that people give to a directory which is only for a virtual environment.
+var venvName = regexp.MustCompile(`(?i)venv|env[-_.\d]*$`)
+
+// isEnvironment reports whether a directory is an environment of Python or of conda, and nothing else. One in which
+// someone has run "python -m venv ." has other files too.
+func isEnvironment(fsys fs.FS, dir string) bool {
+	if !exists(fsys, path.Join(dir, venvMarker)) {
+		return exists(fsys, path.Join(dir, "conda-meta/history"))
+	}
+	isOther := func(e fs.DirEntry) bool {
+		return !slices.Contains(venvParts, e.Name()) && !slices.Contains(toolNames, e.Name())
+	}
+	entries, _ := fs.ReadDir(fsys, dir) // An environment need not be readable.
+	return venvName.MatchString(path.Base(dir)) || !slices.ContainsFunc(entries, isOther)
+}
 
 // isNoData reports whether a member of a directory is known to belong to a tool.
 func isNoData(fsys fs.FS, name string, kind fs.FileMode) bool {
@@ -24,10 +46,9 @@ func isNoData(fsys fs.FS, name string, kind fs.FileMode) bool {
 	if isAppleDouble || slices.Contains(toolNames, base) {
 		return true
 	}
-	has := func(marker string) bool { return exists(fsys, path.Join(name, marker)) }
 	// huggingface_hub keeps its locks and ETags in .cache/huggingface when it downloads into a directory.
-	isDownloadState := strings.HasSuffix("/"+name, "/.cache/huggingface") && has("download")
-	return !kind.IsRegular() && (isDownloadState || slices.ContainsFunc(toolMarkers, has))
+	isDownloadState := strings.HasSuffix("/"+name, "/.cache/huggingface") && exists(fsys, name+"/download")
+	return !kind.IsRegular() && (isDownloadState || isEnvironment(fsys, name))
 }
 
 func exists(fsys fs.FS, name string) bool {

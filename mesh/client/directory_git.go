@@ -7,19 +7,28 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // A checkout is what git says about the paths below a directory, which are absolute. The zero value knows no path.
+//
+// It compares paths in Unicode's form NFC, because git on macOS composes the accents that the disk keeps apart.
 type checkout struct {
 	tracked []string        // files, sorted
 	ignored map[string]bool // files, and directories without a tracked file
 }
 
+func (c checkout) ignores(name string) bool {
+	return len(c.ignored) > 0 && c.ignored[norm.NFC.String(name)]
+}
+
 // tracks reports whether git tracks a file, or any file below a directory.
 func (c checkout) tracks(name string) bool {
-	if len(c.tracked) == 0 {
+	if len(c.tracked) == 0 || c.ignores(name) { // On Linux, two files may differ only in the form of their names.
 		return false
 	}
+	name = norm.NFC.String(name)
 	if _, found := slices.BinarySearch(c.tracked, name); found {
 		return true
 	}
@@ -41,7 +50,8 @@ func askGit(dir string) (c checkout, err error) {
 		return c, err
 	}
 	slices.Sort(c.tracked)
-	isContent := func(name string) bool { return name != dir+"/." && !slices.Contains(gitNames, path.Base(name)) }
+	itself := norm.NFC.String(dir) + "/."
+	isContent := func(name string) bool { return name != itself && !slices.Contains(gitNames, path.Base(name)) }
 	if top != dir && !slices.ContainsFunc(c.tracked, isContent) {
 		return c, nil
 	}
@@ -76,7 +86,7 @@ func listFiles(dir string, options ...string) (names []string, _ error) {
 	}
 	prefix := strings.TrimSuffix(dir, "/") + "/"
 	for name := range strings.FieldsFuncSeq(string(out), func(r rune) bool { return r == 0 }) {
-		names = append(names, prefix+strings.TrimSuffix(name, "/"))
+		names = append(names, norm.NFC.String(prefix+strings.TrimSuffix(name, "/")))
 	}
 	return names, err
 }

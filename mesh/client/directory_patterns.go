@@ -10,10 +10,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"unicode"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // A pattern is an element of Input.Send or Input.Skip, split at its slashes. It has the syntax of .gitignore, without
-// negation.
+// negation. It matches a name in any of Unicode's forms, since a keyboard and the disk of a Mac write different ones.
 type pattern struct {
 	text        string
 	elements    []string
@@ -65,7 +67,7 @@ func (all patterns) name(m member) bool {
 // nameBelow reports whether a pattern without wildcards is a path in a directory.
 func (all patterns) nameBelow(dir string) bool {
 	return slices.ContainsFunc(all, func(p pattern) bool {
-		return p.isLiteral && strings.HasPrefix(strings.Join(p.elements, "/"), dir+"/")
+		return p.isLiteral && strings.HasPrefix(norm.NFC.String(path.Join(p.elements...)), norm.NFC.String(dir)+"/")
 	})
 }
 
@@ -91,7 +93,7 @@ func matchElements(elements []string, name string, match func(element, name stri
 	if elements[0] == "**" {
 		return matchElements(elements[1:], name, match) || matchElements(elements, rest, match) || len(elements) == 1
 	}
-	return match(elements[0], first) && matchElements(elements[1:], rest, match)
+	return match(norm.NFC.String(elements[0]), norm.NFC.String(first)) && matchElements(elements[1:], rest, match)
 }
 
 // refuseMissed fails if a pattern of Skip, read as a path that leads through the input's top, names a file that would

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -231,6 +232,51 @@ func TestNamedDirectoriesLinksAndPatterns(t *testing.T) {
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s with %q and without %q: got %s, want %s", c.dir, c.in.Send, c.in.Skip, got, c.want)
 		}
+	}
+}
+
+func TestEnvironmentHidesNoOtherFiles(t *testing.T) {
+	dir := fstest.MapFS{"venv/LICENSE": {}, "project/data.csv": {}, "project/lib/own.py": {}}
+	for _, top := range []string{"venv", "py312", "project"} {
+		for _, name := range []string{"pyvenv.cfg", "bin/activate", "lib/python3.12/site-packages/a.py"} {
+			dir[top+"/"+name] = &fstest.MapFile{}
+		}
+	}
+	const undecided = "beside other files: project/bin, project/lib, project/pyvenv.cfg"
+	if got, err := list(client.Input{Dir: dir}); !strings.HasSuffix(fmt.Sprint(err), undecided) {
+		t.Errorf("got %q and %v", got, err)
+	}
+	got, err := list(client.Input{Dir: dir, Skip: []string{"bin", "python*", "*.cfg"}, Send: []string{"*.py"}})
+	if !slices.Equal(got, []string{"project/data.csv", "project/lib/own.py"}) {
+		t.Errorf("got %q and %v", got, err)
+	}
+}
+
+// On macOS, git composes the accents of the names that it prints, and so does a keyboard. The disk may not.
+func TestNamesMatchInAnyUnicodeForm(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("the fake git is a shell script")
+	}
+	dir, tools := filepath.Join(t.TempDir(), "e\u0301"), t.TempDir()
+	for _, name := range []string{".git/HEAD", ".cafe\u0301", "prive\u0301/a"} {
+		plant(t, dir, name, "")
+	}
+	const fakeGit = "#!/bin/sh\ncase $* in *--cached) printf '.café\\0';; *) printf 'privé/\\0';; esac\n"
+	if err := os.WriteFile(filepath.Join(tools, "git"), []byte(fakeGit), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", tools)
+	in := client.Input{Dir: os.DirFS(dir)}
+	if got, err := list(in); !strings.HasSuffix(fmt.Sprint(err), "upload; ignored by git: prive\u0301") {
+		t.Errorf("got %q and %v", got, err)
+	}
+	in.Skip = []string{"privé"}
+	if got, err := list(in); !slices.Equal(got, []string{".cafe\u0301"}) {
+		t.Errorf("got %q and %v", got, err)
+	}
+	in.Send = []string{"privé/a"}
+	if got, err := list(in); len(got) != 2 {
+		t.Errorf("got %q and %v", got, err)
 	}
 }
 
