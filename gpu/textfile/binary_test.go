@@ -40,6 +40,8 @@ func TestConversionSpoilsNoFile(t *testing.T) {
 		{western, "résumé\r\n", ""}, {wide, "plain text", ""}, {western, "%PDF-1.4\r%\xe2\xe3", ""},
 		{western, "\x93NUMPY\x01\x00v\x00", ""}, {western, "\x02\xe9\x03\xf0", ""},
 		{wide, "\x93NUMPY\x01\x00v\x00", ""}, {western, "\x00\x00\x80?\x00\x00\x00\x00\x00\x00\x80?", ""},
+		{western, "\x00\x00\x80?", ""}, {western, strings.Repeat("\xcd\xcc\xcc=", 5) + "\x00\x00\x80?", ""},
+		{western, "caf\xe9\n\x00\x00", "café\n\x00\x00"},
 	} {
 		if c.want == "" {
 			c.want = c.data

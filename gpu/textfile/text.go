@@ -85,6 +85,8 @@ func Convert(b []byte, e encoding.Encoding) ([]byte, error) {
 		return b, nil // Otherwise the encoding explains the zero bytes, as UTF-16 does.
 	case hasLoneZero(text):
 		return nil, ErrBinary
+	case bytes.IndexByte(text, 0) >= 0 && !bytes.ContainsAny(text, "\r\n"):
+		return b, nil // A log with a hole has lines. A short raw array may have no control characters but its zeros.
 	}
 	return text, checkLines(text)
 }
