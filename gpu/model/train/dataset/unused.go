@@ -39,6 +39,9 @@ var contentKeys = []string{
 	"image", "images", "audio", "audios", "video", "videos", "messages.images",
 }
 
+// verdictKeys are where the unpaired formats of KTO mark a reply with false if the model should avoid it.
+var verdictKeys = []string{"label", "kto_tag"}
+
 // classify says of each unused key of a line whether it has content.
 func classify(unused []string, fields map[string]json.RawMessage) (keys []unusedKey) {
 	var used []string
@@ -48,7 +51,8 @@ func classify(unused []string, fields map[string]json.RawMessage) (keys []unused
 		}
 	}
 	for _, name := range unused {
-		keys = append(keys, unusedKey{name, hasContent(name, fields[name], used)})
+		isUndesirable := string(fields[name]) == "false" && slices.Contains(verdictKeys, strings.ToLower(name))
+		keys = append(keys, unusedKey{name, isUndesirable || hasContent(name, fields[name], used)})
 	}
 	return keys
 }

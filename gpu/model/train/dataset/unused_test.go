@@ -44,6 +44,9 @@ func TestContentThatWouldBeLostIsFound(t *testing.T) {
 		chat(`"context":"It is a long story."`):                    "messages.context",
 		`{"prompt":"a","completion":"b","choices":[12,15],"id":7}`: "choices",
 		`{"prompt":"a","completion":"b","input":{"t":20}}`:         "input",
+		`{"prompt":"a","completion":"b","label":false,"ok":false}`: "label",
+		`{"prompt":"a","completion":"b","label":true}`:             "",
+		`{"kto_tag":false,` + chat(`"name":"n"`)[1:]:               "kto_tag",
 		`{"prompt":"7","completion":"b","input":7,"context":[]}`:   "",
 
 		`{"prompt":"Name a fruit.\nInput: red\n","completion":"b","instruction":"Name a fruit.","input":"red"}`: "",

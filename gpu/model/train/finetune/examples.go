@@ -38,7 +38,7 @@ func (r *Run) checkUnusedData() error {
 	}
 	if keys := content.String(); keys != "" {
 		return fmt.Errorf("training would not use these keys of the data: %s; move their text into the prompt or the "+
-			"messages, or leave them out with -ignore KEY,KEY", keys)
+			"messages, remove any example that they mark as undesirable, or leave them out with -ignore KEY,KEY", keys)
 	}
 	if keys := metadata.String(); keys != "" && r.preferences {
 		r.warnf(`training on the preferences in "chosen" and "rejected", so these keys of the data are not used: %s`, keys)
