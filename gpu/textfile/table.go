@@ -32,6 +32,8 @@ type Table struct {
 	Separator rune
 	// Line is the number of lines that have been read.
 	Line int
+	// Comment is the last comment above the first row, with any blank line below it. It may be the table's header.
+	Comment string
 	// IsUnquoted makes quotes ordinary characters, and KeepsSpace leaves the space around cells.
 	IsUnquoted, KeepsSpace bool
 
@@ -73,10 +75,26 @@ func OpenTable(text io.Reader) (*Table, error) {
 			!bytes.HasPrefix(start, []byte("\n")):
 			return t, nil
 		}
-		if _, err := t.readLine(); err != nil {
+		line, err := t.readLine()
+		switch {
+		case err != nil:
 			return nil, err
+		case line[0] == '#':
+			t.Comment = line
+		case t.Comment != "" && !strings.HasSuffix(t.Comment, "\n\n"): // A file may be double-spaced.
+			t.Comment += "\n"
+		default:
+			t.Comment = ""
 		}
 	}
+}
+
+// RestoreComment makes Comment the first row again, without the given prefix. No row may have been read.
+func (t *Table) RestoreComment(prefix string) {
+	row := strings.NewReader(strings.TrimPrefix(t.Comment, prefix))
+	t.text = bufio.NewReaderSize(io.MultiReader(row, t.text), bufferSize)
+	t.Line -= strings.Count(t.Comment, "\n")
+	t.Comment = ""
 }
 
 // Sample returns the whole lines at the start of the unread text, or a part of the first if that is very long.

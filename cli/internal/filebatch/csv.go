@@ -52,7 +52,18 @@ func isPadded(row, separator string) bool {
 	return false
 }
 
-// openTable picks the separator that gives the earliest header. If none gives one, the error is that of the widest row.
+// earliestHeader picks the separator that gives the earliest header. If none does, the error is that of the widest row.
+func earliestHeader(t *textfile.Table, separators, column string) (best header, err error) {
+	for i, separator := range separators {
+		h, failed := findHeader(t, separator, column)
+		if i == 0 || failed == nil && (err != nil || h.line < best.line) || err != nil && len(h.names) > len(best.names) {
+			best, err = h, failed
+		}
+	}
+	return best, err
+}
+
+// openTable reads a text up to the first row below its header.
 func openTable(text, column string, isTSV bool) (t table, err error) {
 	if t.Table, err = textfile.OpenTable(strings.NewReader(text)); err != nil {
 		return t, err
@@ -61,10 +72,11 @@ func openTable(text, column string, isTSV bool) (t table, err error) {
 	if t.Separator != 0 {
 		separators = string(t.Separator)
 	}
-	for i, separator := range separators {
-		h, failed := findHeader(t.Table, separator, column)
-		if i == 0 || failed == nil && (err != nil || h.line < t.line) || err != nil && len(h.names) > len(t.names) {
-			t.header, err = h, failed
+	t.header, err = earliestHeader(t.Table, separators, column)
+	if errors.Is(err, errNoColumn) && t.Comment != "" {
+		t.RestoreComment("") // A name may start as a comment does, as in "# of items". Prose has spaces after its commas.
+		if h, failed := earliestHeader(t.Table, separators, column); failed == nil && !h.isPadded {
+			t.header, err = h, nil
 		}
 	}
 	if err == nil && len(t.names) == 1 {

@@ -2,6 +2,7 @@ package table
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"slices"
@@ -30,6 +31,13 @@ type recordReader struct {
 func newRecordReader(file *io.SectionReader, column string) *recordReader {
 	table, err := textfile.OpenTable(textfile.NewReader(io.NewSectionReader(file, 0, file.Size()), nil))
 	check(err)
+	if isNamedInComment(table, column) {
+		prefix := "# " // This is what numpy.savetxt puts before its header.
+		if strings.HasPrefix(column, prefix) {
+			prefix = ""
+		}
+		table.RestoreComment(prefix)
+	}
 	if table.Separator == 0 {
 		table.Separator = separatorFor(table, column)
 	}
@@ -49,6 +57,20 @@ func newRecordReader(file *io.SectionReader, column string) *recordReader {
 		table.ExpectOneColumn()
 	}
 	return r
+}
+
+// isNamedInComment reports whether a column's name is in the comment above a table, and in no row of names below that.
+func isNamedInComment(table *textfile.Table, column string) bool {
+	if column == "" || !strings.Contains(table.Comment, column) {
+		return false
+	}
+	separator := cmp.Or(table.Separator, separatorFor(table, column))
+	isName := func(cell string) bool { return strings.Trim(cell, "# \"\n") == strings.Trim(column, "# ") }
+	isHeader := func(row textfile.Row) bool {
+		return slices.Contains(row.Cells, column) && !slices.ContainsFunc(row.Cells, looksLikeValue)
+	}
+	return slices.ContainsFunc(strings.Split(table.Comment, string(separator)), isName) &&
+		!slices.ContainsFunc(table.Preview(separator, textfile.MaxTitleRows+1), isHeader)
 }
 
 func startsWithBlankLine(file *io.SectionReader) bool {
