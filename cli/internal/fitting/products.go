@@ -21,16 +21,18 @@ func NewProducts(precision kernel.Precision, flop uint64, large kernel.Cost, hal
 }
 
 // Work estimates the nanoseconds that these matmuls take on the reference GPU in float32 and in int8, scaled to a job
-// with the given FLOP. Both are zero if the job has no such matmuls, or if the table of kernels lacks int8.
+// with the given FLOP. Both are zero if the job has no such matmuls, or if the table of kernels lacks int8. They are
+// also zero if the job has asked for int8 and computes in float32, because its metered work is then no price of int8.
 func (p Products) Work(gpu kernel.Reference, flop uint64) (inFloat32, inInt8 record.Work) {
-	if p.large.FLOP == 0 || !gpu.Kernels.Has(kernel.GemmRotated) {
+	isDenied := p.Precision == kernel.Int8Precision && !gpu.Kernels.IsGuarded()
+	if p.large.FLOP == 0 || isDenied || !gpu.Kernels.Has(kernel.GemmRotated) {
 		return 0, 0
 	}
 	inJob := func(picoseconds uint64) record.Work {
 		return record.Work(float64(picoseconds) / 1e3 * float64(flop) / float64(p.flop))
 	}
 	plain := p.large.FLOP
-	if p.Precision == kernel.Int8Precision || gpu.Kernels.IsGuarded() {
+	if gpu.Kernels.IsGuarded() {
 		plain -= p.half - p.half/kernel.HalfSpeedup
 	}
 	tensorCores := gpu.For(&kernel.Command{Op: kernel.GemmRotated})
