@@ -47,8 +47,16 @@ def test_map_in_int8_uploads_a_quarter_of_the_weights():
     assert relative_error([small], [model(x[:3])]) < 0.008 < relative_error([large], [model(x)]) < 0.025
 
 
+@torch.no_grad()
+def test_frozen_weights_of_inputs_in_large_units_are_not_erased():
+    model, units = nn.Linear(256, 256, bias=False), torch.logspace(-3, 3, 256)[torch.randperm(256)]
+    model.weight /= units
+    x = torch.randn(128, 256) * units
+    assert relative_error(list(idlemesh.map(model, [x], precision="int8")), [model(x)]) < 0.025
+
+
 def test_weights_are_rounded_to_blocks_of_q8_0():
-    weight = torch.randn(256, 256) * torch.logspace(-6, 0, 256)[:, None]
+    weight = torch.randn(256, 256) * torch.logspace(-4, 0, 256)[:, None]
     weight[0] = 0
     blocks = quantized(weight.bfloat16()).reshape(-1, 34)
     decoded = blocks[:, :2].copy().view(np.float16).astype(np.float32) * blocks[:, 2:].view(np.int8)
@@ -65,6 +73,9 @@ def test_weights_are_rounded_to_blocks_of_q8_0():
         torch.full((256, 256), 1e-5),
         torch.full((256, 256), 1e9),
         torch.full((256, 256), torch.nan),
+        torch.ones(256, 256).index_fill(1, torch.tensor(7), 1e-3),
+        torch.ones(2048, 50).index_fill(0, torch.tensor(2000), 1e-8),
+        0.5 ** (torch.arange(256.0)[:, None] - torch.arange(256)).abs(),
         torch.ones(256, 256, dtype=torch.long),
     ],
 )

@@ -1,5 +1,6 @@
 """Applies the argument precision to a job's arguments and to its frozen weights."""
 
+import math
 import sys
 from typing import Any, Literal, TypeAlias
 
@@ -24,6 +25,8 @@ _UNIT = 64  # The runner needs an even number of blocks.
 _MIN_ELEMENTS = 1 << 16  # A smaller weight, such as a frozen adapter, saves too little to pay for its rounding.
 # A weight's largest magnitude must lie between these bounds, so that a float16 scale is precise and finite.
 _MAGNITUDES = (2.0**-10, 2.0**22)
+_LEAST_SCALE = 2.0**-24  # This is the smallest float16.
+_RESOLVED = 2.5  # An element is resolved if its magnitude is at least so many times its block's scale.
 _CHUNK_BLOCKS = 1 << 12  # This many blocks are converted at a time, so that they stay in the CPU's cache.
 
 
@@ -50,11 +53,32 @@ def q8_bytes(elements: int) -> int:
 
 
 def is_quantized(weight: Any) -> bool:
-    """Reports whether quantized returns blocks for a weight of 16 or 32 bits, without computing them."""
+    """Reports whether quantized returns blocks for a weight, without computing them.
+
+    The blocks must resolve at least half of the nonzero elements of each row and each column. Their shared scales would
+    otherwise erase the small weights of an input in large units.
+    """
     if not _suits_blocks(weight):
         return False
-    least, most = map(float, weight.aminmax())  # Both are NaN if any element is.
-    return _MAGNITUDES[0] <= max(-least, most) <= _MAGNITUDES[1]
+    torch = sys.modules["torch"]
+    matrix, block = weight.detach().reshape(len(weight), -1), _BLOCK["integers"].shape[0]
+    width = matrix.shape[1]
+    unit = block // math.gcd(block, width)  # So many rows are whole blocks.
+    columns = torch.zeros(width, dtype=torch.float32, device="cpu")
+    largest = 0.0
+    for rows in matrix.split(max(1, _CHUNK_BLOCKS * block // width // unit) * unit):
+        magnitudes = rows.to("cpu", torch.float32).abs().reshape(-1, block)
+        peaks = magnitudes.amax(1, keepdim=True)
+        if not float(peaks.max()) <= _MAGNITUDES[1]:  # A NaN fails this too.
+            return False
+        largest = max(largest, float(peaks.max()))
+        limits = (peaks / 127).clamp_min_(_LEAST_SCALE) * _RESOLVED
+        # A resolved element counts as 1, any other as -1, and a zero as 0.
+        votes = magnitudes.sign().copysign_(magnitudes - limits).view(-1, width)
+        if votes.sum(1).min() < 0:
+            return False
+        columns += votes.sum(0)
+    return largest >= _MAGNITUDES[0] and bool(columns.min() >= 0)
 
 
 def stored_bytes(weight: Any, precision: Precision) -> int:
@@ -70,19 +94,14 @@ def quantized(weight: Any) -> Array | None:
     Package mesh/internal/recode must give the same bytes.
     """
     torch = sys.modules["torch"]
-    if not _suits_blocks(weight):
+    if not is_quantized(weight):
         return None
     rows = weight.detach().reshape(-1, _BLOCK["integers"].shape[0])
     blocks = np.empty(len(rows), _BLOCK)
-    largest = 0.0
     for start in range(0, len(rows), _CHUNK_BLOCKS):
         values = rows[start : start + _CHUNK_BLOCKS].to("cpu", torch.float32)
-        magnitudes = values.abs().amax(1, keepdim=True)
-        if not float(magnitudes.max()) <= _MAGNITUDES[1]:
-            return None
-        largest = max(largest, float(magnitudes.max()))
-        scales = (magnitudes / 127).half()
-        integers = (values / scales.float().clamp_min(2.0**-24)).round_().clamp_(-127, 127)
+        scales = (values.abs().amax(1, keepdim=True) / 127).half()
+        integers = (values / scales.float().clamp_min(_LEAST_SCALE)).round_().clamp_(-127, 127)
         chunk = blocks[start : start + _CHUNK_BLOCKS]
         chunk["scale"], chunk["integers"] = (scales[:, 0].numpy(), integers.to(torch.int8).numpy())
-    return blocks.view(np.uint8) if largest >= _MAGNITUDES[0] else None
+    return blocks.view(np.uint8)
