@@ -9,6 +9,7 @@ import torch
 import torch.nn.functional as F
 import transformers as T
 from eager import billed_flop, relative_error
+from idlemesh._client.jobs import submit
 from idlemesh._format.precision import FORMAT_LABEL
 from launching import run_on_mesh
 from torch import nn
@@ -285,6 +286,20 @@ def test_run_that_has_begun_in_float32_stays_in_it(monkeypatch):
     assert precision_of(model.total, 2 * model(x)) == "float32"
     run(model, resume=run(model)).wait()
     assert precision_of(model.total, 4 * model(x)) == "half"
+
+
+@pytest.mark.filterwarnings("ignore:.*compute in float32")
+@torch.no_grad()
+def test_later_jobs_of_map_keep_the_format_of_the_first(monkeypatch):
+    def submit_to_old_mesh(*args, **options):
+        monkeypatch.setattr("idlemesh._inference.map.submit", submit)
+        return submit(*args, **options | {"label": {FORMAT_LABEL: "float32"}})
+
+    monkeypatch.setattr("idlemesh._inference.map.submit", submit_to_old_mesh)
+    monkeypatch.setattr("idlemesh._inference.map._TASK_BATCHES", 1)
+    results = idlemesh.map(Scores(), [torch.randn(8, 64)] * 2, label="kept=yes")
+    assert torch.equal(*results)
+    assert results.jobs[1].status()["labels"].items() >= {(FORMAT_LABEL, "float32"), ("kept", "yes")}
 
 
 @pytest.mark.filterwarnings("ignore:.*compute in float32")

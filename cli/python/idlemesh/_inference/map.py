@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from .._base.errors import Error, InvalidInput, JobFailed
-from .._base.options import JobOptions
+from .._base.options import JobOptions, labels_of
 from .._base.tree import Array, is_pipeline, is_sentence_encoder, is_task_pipeline, is_tensor
 from .._base.versions import check_torch
 from .._client.jobs import Job, Quote, quote, submit
 from .._format.locations import NodeLocations
 from .._format.onnx import input_names, sources_in
-from .._format.precision import Precision, runner_arguments
+from .._format.precision import FORMAT_LABEL, Precision, format_labels, runner_arguments
 from .._format.samples import Samples, outputs_of
 from .model import Model, PreparedBatch
 
@@ -217,8 +217,14 @@ class Results(Iterator[Any]):
         jobs: list[Job] = []
         arguments = runner_arguments(precision)
 
+        @functools.cache
+        def later_options() -> Mapping[str, Any]:
+            """Returns the options that give a job the format of the first one, whatever the mesh has by then."""
+            granted = (jobs[0].status().get("labels") or {}).get(FORMAT_LABEL)
+            return {**options, "label": labels_of(options) | format_labels(granted)}
+
         def start(part: _Part) -> Job:  # A reference to self would make a cycle, which delays the cancellation.
-            jobs.append(part.submit(arguments, options))
+            jobs.append(part.submit(arguments, later_options() if jobs else options))
             return jobs[-1]
 
         self.jobs = jobs
