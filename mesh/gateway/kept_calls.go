@@ -146,10 +146,25 @@ func (g *Gateway) keepCalls(ctx context.Context, _ wire.Caller, q wire.KeptCalls
 	if err := s.share(ctx, q); err != nil {
 		return none, err
 	}
+	s.acknowledge(q)
 	if s.log.Covers(q, s.saved) {
 		return wire.KeepReply{IsSafe: true}, nil
 	}
 	return wire.KeepReply{Unsaved: s.requestSnapshot(ctx, q.Answered)}, nil
+}
+
+// acknowledge tells the provider in the background that a caller who leaves has its replies. A service that has exited
+// waits for that.
+func (s durableService) acknowledge(q wire.KeptCalls) {
+	routes, _ := s.serviceLeases(s.job)
+	if len(routes) == 0 {
+		return
+	}
+	s.env.Work.Go(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
+		defer cancel()
+		_, _ = s.forward(ctx, routes[0], wire.OrderedCall{Session: q.Session, Oldest: q.Answered + 1})
+	})
 }
 
 // copyCalls handles the CopyCalls RPC.

@@ -41,6 +41,14 @@ func DurableCounter(spin int) []byte {
 		number(textAddr), []byte{get, 0, i32, 8, i32Add, call, respond}))
 }
 
+// LastReply returns a durable service that waits for the given time after its first request, replies with a number of
+// bytes up to 256 KiB, and exits.
+func LastReply(pause time.Duration, size int) []byte {
+	return moduleWithRequests("serve", pause, nil, slices.Concat(
+		number(textAddr), number(1024), []byte{call, nextRequest, drop}, sleep(),
+		number(textAddr), number(size), []byte{call, respond, i32, 0, call, procExit}))
+}
+
 // These are the exit codes of AllReduces.
 const (
 	ExitCallFailed = 3

@@ -244,3 +244,30 @@ func TestDurableServiceRefusesWhatWouldBreakItsOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestDurableServiceDeliversItsLastReply(t *testing.T) {
+	for _, size := range []int{2, 256 << 10} {
+		for _, outage := range []time.Duration{0, 10 * time.Second} {
+			t.Run(fmt.Sprint(size, " bytes, gateway down for ", outage), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					m := meshtest.New(t, seller(10, 0))
+					c := m.FundedClient()
+					job := submit(t, c, client.Request{Module: meshtest.LastReply(5*time.Second, size), MaxPrice: meshtest.Price})
+					until(t, c, job, wire.Leased)
+					if outage > 0 {
+						time.AfterFunc(3*time.Second, m.Gate.Crash)
+						time.AfterFunc(3*time.Second+outage, m.Gate.Restart)
+					}
+					if reply, err := c.Call(t.Context(), job, nil); err != nil || len(reply) != size {
+						t.Fatalf("the reply has %d bytes: %v", len(reply), err)
+					}
+					must(t, c.EndCalls(t.Context(), job))
+					time.Sleep(time.Second)
+					if info := jobInfo(t, c, job); info.Reason != record.Finished {
+						t.Errorf("a second after its caller has left, the job is %+v", info)
+					}
+				})
+			})
+		}
+	}
+}

@@ -162,6 +162,8 @@ func (p *Provider) runLease(ctx context.Context, l *lease.Lease, do runFunc) (ha
 	l.LogEnd(log, end, err)
 	if err != nil {
 		p.executor.JournalShutdown(ctx, l)
+	} else if end.Receipt != nil && end.Receipt.Value.End <= record.OverLimit { // The task has ended by itself.
+		l.AwaitLastReply(ctx)
 	}
 	l.End(ctx, p.now(), end, err)
 	p.mu.Lock()

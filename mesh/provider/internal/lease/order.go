@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/delivery"
@@ -21,6 +22,7 @@ type callOrder struct {
 	sessions []session               // those since the last snapshot, in order; never empty after StartOrder
 
 	answered atomic.Uint64 // the number of the last call that this run has answered
+	received uint64        // the number of the last call whose reply no caller needs any more
 
 	isHeldBack bool // new calls wait until the node has handed over a snapshot
 	isClosed   bool // the service is going to sleep
@@ -205,7 +207,7 @@ func (l *Lease) place(q wire.OrderedCall) (placement, error) {
 	}
 	isCurrent := q.Session == o.sessions[len(o.sessions)-1].id
 	if isCurrent && q.Oldest > 0 {
-		l.Messages.DropReplies(q.Oldest - 1)
+		l.dropRepliesLocked(q.Oldest - 1)
 	}
 	switch {
 	case q.Number == 0:
@@ -233,9 +235,45 @@ func (l *Lease) place(q wire.OrderedCall) (placement, error) {
 	}
 	if !isCurrent {
 		o.sessions = append(o.sessions, session{q.Session, q.First})
-		l.Messages.DropReplies(q.First - 1)
+		l.dropRepliesLocked(q.First - 1)
 	}
 	return placement{call: l.handOverLocked(q)}, nil
+}
+
+// dropRepliesLocked notes that no caller needs the replies up to a call.
+func (l *Lease) dropRepliesLocked(upTo uint64) {
+	l.Messages.DropReplies(upTo)
+	if o := &l.order; upTo > o.received {
+		o.received = upTo
+		o.advanceLocked(o.next)
+	}
+}
+
+// lastReplyWait outlasts the three minutes for which a caller bears an outage.
+const lastReplyWait = 4 * time.Minute
+
+// AwaitLastReply keeps a durable service whose task has ended reachable, until its caller has all replies. It returns
+// at once for any other job, and when the job is stopped.
+func (l *Lease) AwaitLastReply(ctx context.Context) {
+	o := &l.order
+	limit := time.After(lastReplyWait)
+	for {
+		o.mu.Lock()
+		isReceived, advanced := o.received >= o.answered.Load(), o.advanced
+		o.mu.Unlock()
+		if isReceived {
+			return
+		}
+		select {
+		case <-advanced:
+		case <-l.Stopping():
+			return
+		case <-ctx.Done():
+			return
+		case <-limit:
+			return
+		}
+	}
 }
 
 // handOverLocked gives the task its next call.
