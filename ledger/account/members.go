@@ -1,6 +1,11 @@
 package account
 
-import "idlemesh/ledger/record"
+import (
+	"cmp"
+	"slices"
+
+	"idlemesh/ledger/record"
+)
 
 // withCurrentMembers returns a view of the state that uses the members in force. The rules need neither the earlier
 // members nor the position of a change in the log.
@@ -48,7 +53,41 @@ func changeMembers(t entryContext, e record.Entry) (Effects, error) {
 			f.setFact(FactFormerKeeper, k.Key.ID(), true)
 		}
 	}
+	if c.Restores {
+		return f, f.keepReplacedMembers(t, m)
+	}
 	return f, nil
+}
+
+// keepReplacedMembers has the mint, keepers and gateways that a restoration replaces stay members. Their roles were all
+// that admitted those who founded the team.
+func (f *Effects) keepReplacedMembers(s State, replaced record.Mesh) error {
+	if level, err := LevelOf(s); err != nil || level < record.LevelRestoration {
+		return err
+	}
+	var kept []record.NodeID
+	for _, x := range slices.Concat([]record.Member{{Key: replaced.Mint}}, replaced.Keepers, replaced.Gateways) {
+		own, errOwn := AccountOf(s, x.Key.ID())
+		owner, err := payee(s, own)
+		if err = cmp.Or(errOwn, err); err != nil {
+			return err
+		}
+		if !slices.Contains(kept, owner) {
+			kept = append(kept, owner)
+			f.setFact(FactInvited, owner, true)
+		}
+	}
+	return nil
+}
+
+// isOrphan reports whether any gateway may take over a team's job, because its supervisor has left. Below
+// LevelRestoration that holds only with a single keeper, since no other must agree with it.
+func isOrphan(s State, job Job) (bool, error) {
+	if !s.Mesh().Params.Team || isGateway(s, job.supervisor()) {
+		return false, nil
+	}
+	level, err := LevelOf(s)
+	return level >= record.LevelRestoration || len(s.Mesh().Keepers) == 1, err
 }
 
 // everKeeper reports whether a node is a keeper or was one.

@@ -80,3 +80,22 @@ func TestOnlyAnOperatorRestoresATeam(t *testing.T) {
 		step{"the second operator", now, tenant, approve(m, restoring(pub(tenant), asItIs), tenant), nil},
 		step{"the lost mint invites", now, mint, invitation(0, 1), account.ErrAuthor})
 }
+
+func TestRestoredTeamKeepsItsFounderAndAdoptsItsJobs(t *testing.T) {
+	for level, keepsFounder := range map[record.Level]bool{record.LevelOperators: false, record.LevelRestoration: true} {
+		m, job := newTeam(t), sign(tenant, freeTerms())
+		m.mesh.Level = level
+		appointed := m.mesh.WithMembers(*appointing(m, 1, pub(tenant)).Membership, 0)
+		change := appointed.Restoration(pub(tenant), record.Member{Key: pub(provider)})
+		restoring := record.Entry{Kind: record.TypeMembership, Membership: &change}
+		runSteps(t, m,
+			step{"submit", now, gateway, record.Entry{Kind: record.TypeJob, Job: &job}, nil},
+			step{"appoint", now, mint, approve(m, appointing(m, 1, pub(tenant)), mint), nil},
+			step{"restore", now, tenant, approve(m, restoring, tenant), nil},
+			step{"a member adopts", now, tenant, adoption(job.Ref(), 1), account.ErrAuthor},
+			step{"the new gateway adopts", now, provider, adoption(job.Ref(), 1), nil})
+		if isMember, err := account.Admitted(m, id(mint)); err != nil || isMember != keepsFounder {
+			t.Errorf("at level %d, the founder is a member: %v, %v", level, isMember, err)
+		}
+	}
+}

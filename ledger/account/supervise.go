@@ -1,6 +1,7 @@
 package account
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"slices"
 
@@ -166,20 +167,22 @@ func checkCutter(t entryContext, job Job) error {
 }
 
 // adopt lets a gateway take over as a job's supervisor, and starts a new epoch. The gateway needs a delegation from
-// the tenant, unless the job names it as its delegate or as a standby.
+// the tenant, unless the job names it as its delegate or as a standby, or is a team's orphan.
 func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	job, err := activeJob(t, a.Job)
 	if err != nil {
 		return Effects{}, err
 	}
 	var m Mandate
-	if err := t.Fact(mandateName(a.Job, t.by), &m); err != nil {
+	isOrphaned, err := isOrphan(t, job)
+	if err = cmp.Or(err, t.Fact(mandateName(a.Job, t.by), &m)); err != nil {
 		return Effects{}, err
 	}
+	isAllowed := job.Terms.HasGateway(t.by) || m.Expires != 0 && m.Expires >= t.now
 	switch {
 	case !isGateway(t, t.by):
 		return Effects{}, rejectf(ErrAuthor, "%s is not a gateway of this mesh", t.by.Short())
-	case !job.Terms.HasGateway(t.by) && (m.Expires == 0 || m.Expires < t.now):
+	case !isAllowed && !isOrphaned:
 		return Effects{}, rejectf(ErrAuthor, "the tenant has not delegated the job to %s", t.by.Short())
 	case t.by == job.supervisor():
 		return Effects{}, rejectf(ErrDuplicate, "the job is already supervised by %s", t.by.Short())

@@ -40,6 +40,10 @@ const LevelOwnKernels = LevelTeam
 // any job. From this level on, a team's job also cannot limit its preemptions.
 const LevelOperators = LevelArrays
 
+// LevelRestoration is the level from which a restored team keeps its founder as a member, and a team's gateway may take
+// over the jobs of one that has left.
+const LevelRestoration = LevelGuard
+
 // OldestLevel is the lowest feature level at which this release runs a mesh. A keeper raises an older mesh to it, so
 // only the ledger's rules know the lower levels, in order to replay a history.
 const OldestLevel = LevelTeam

@@ -57,6 +57,7 @@ type ledgerInfo struct {
 // failureState tracks a job's errors and its backoff.
 type failureState struct {
 	cause    *wire.Error   // why the job is failing
+	isLost   bool          // the job's data was lost, so it fails although it ends like a cancelled one
 	lastLoss string        // error of the last lost attempt
 	refusals int           // consecutive entries that the ledger rejected
 	retryAt  record.Millis // the job is not scheduled before this time

@@ -80,6 +80,9 @@ func (g *Gateway) scheduleLocked(j *job) {
 	if j.failure.refusals > maxRefused && j.plan.Live() == 0 {
 		why, over = record.GivenUp, true
 	}
+	if over && j.failure.isLost {
+		why = record.GivenUp
+	}
 	if over && len(j.attempts)+len(j.disputed) == 0 {
 		g.closeLocked(j, why)
 		return
@@ -103,11 +106,15 @@ func (g *Gateway) isSuspendedLocked(j *job) bool {
 
 // loadLocked loads a job's body and snapshots from disk, and makes the job active unless the body may still arrive.
 func (g *Gateway) loadLocked(j *job, now record.Millis) {
-	if err := g.loadBodyLocked(j); err != nil {
-		if now < j.seen+bodyDelay {
-			g.offerUnloadedLocked(j, now)
-			return
-		}
+	switch err := g.loadBodyLocked(j); {
+	case err == nil:
+	case g.isOrphan(j):
+		j.abortLocked(wire.Refuse(wire.NotFound, "the job's data was lost with its gateway; submit it again"))
+		j.failure.isLost = true
+	case now < j.seen+bodyDelay:
+		g.offerUnloadedLocked(j, now)
+		return
+	default:
 		g.env.Log.Warn("job body is missing", "job", j.ref.JobID(), "err", err)
 		j.abortLocked(wire.Refuse(wire.NotFound, "the job's body is no longer on this gateway; submit it again"))
 	}

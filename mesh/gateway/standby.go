@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -103,7 +104,7 @@ func (g *Gateway) adoptOrphans(ctx context.Context) {
 			continue
 		}
 		var adoptions sync.WaitGroup
-		for _, j := range g.jobs.withRole(roleStandby) {
+		for _, j := range g.adoptable() {
 			if a, from, due := g.adoption(j, time.Since(behindAt)-syncEvery); due {
 				adoptions.Go(func() {
 					// After an error, another gateway has adopted the job first, or the job has ended.
@@ -115,6 +116,26 @@ func (g *Gateway) adoptOrphans(ctx context.Context) {
 		}
 		adoptions.Wait()
 	}
+}
+
+// adoptable returns the jobs that the ledger lets this gateway take over. In a team, those include the jobs whose
+// gateways have all left, which nobody else could end.
+func (g *Gateway) adoptable() []*job {
+	jobs := g.jobs.withRole(roleStandby)
+	if !g.env.Mesh().Params.Team {
+		return jobs
+	}
+	for _, j := range g.jobs.withRole(roleObserver) {
+		if supervisor, _ := g.supervisorOf(j); g.isOrphan(j) && !g.env.IsMember(supervisor) {
+			jobs = append(jobs, j)
+		}
+	}
+	return jobs
+}
+
+// isOrphan reports whether all the gateways that a job names have left the mesh.
+func (g *Gateway) isOrphan(j *job) bool {
+	return !slices.ContainsFunc(j.signed.Value.Gateways(), g.env.IsMember)
 }
 
 // adoption reports whether this gateway should take over a job now, given how long it has been up to date.
@@ -143,6 +164,13 @@ func (j *job) heldUntilLocked(now record.Millis) record.Millis {
 // adoptionDelayLocked returns how long the job's supervisor must be down before this gateway takes over.
 func (g *Gateway) adoptionDelayLocked(j *job) (wait time.Duration, allowed bool) {
 	terms := j.signed.Value
+	switch m := g.env.Mesh(); {
+	case !m.Params.Team || j.state != observing:
+	case len(m.Gateways) == 1:
+		return failoverAfter, true
+	default: // The tenant may have delegated the orphan to a gateway that has its data.
+		return 2 * lastResortAfter, true
+	}
 	if !terms.Replicated() {
 		return lastResortAfter, g.hasInputsLocked(j) && terms.Expires >= g.env.Now()
 	}
