@@ -179,7 +179,7 @@ func TestStoredTeamKeepsItsDirectivesItsCopyAndItsRestoration(t *testing.T) {
 	if _, isKeeper := m.Value.Keeper(key.ID()); !isKeeper || len(m.Value.Keepers) != 1 {
 		t.Errorf("the keepers are %v, want only %v", m.Value.Keepers, key.ID())
 	}
-	if localnode.CheckLedgerNotLost(s.Dir, m, m.Value.Created.Time()) == nil {
-		t.Error("the home does not remember that it has kept the ledger")
+	if localnode.CheckLedgerNotLost(s.Dir, m) == nil {
+		t.Error("the keeper would start an empty ledger")
 	}
 }

@@ -3,6 +3,9 @@ package tree
 import (
 	"errors"
 	"fmt"
+	"slices"
+
+	"golang.org/x/mod/sumdb/tlog"
 
 	"idlemesh/ledger/record"
 )
@@ -69,7 +72,7 @@ func openChain(b []byte, mesh record.Signed[record.Mesh]) (record.Signed[record.
 		if i > 0 && link.Index <= c.Changes[i-1].Index {
 			return mesh, fmt.Errorf("entry %d is out of order", link.Index)
 		}
-		x, err := checkInclusion(Proof{Index: link.Index, Leaf: link.Leaf, Path: link.Path}, head)
+		x, err := CheckUnder(Proof{Index: link.Index, Leaf: link.Leaf, Path: link.Path}, head)
 		if err == nil {
 			err = mesh.Value.CheckMembership(x.Entry.Value)
 		}
@@ -80,4 +83,44 @@ func openChain(b []byte, mesh record.Signed[record.Mesh]) (record.Signed[record.
 	}
 	_, err = Open(c.Head, mesh)
 	return mesh, err
+}
+
+// A Link is the place of a membership change in its log.
+type Link struct {
+	Leaf   record.Ref // the hash of the change's leaf
+	Before Head       // the unsigned head of the entries that precede it
+}
+
+// Links returns the places of the changes in a chain that OpenChain has verified.
+func Links(chain []byte) (links []Link, _ error) {
+	var c memberChain
+	if err := record.Decode(chain, &c); err != nil {
+		return nil, err
+	}
+	head, err := parseHead(c.Head, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range c.Changes {
+		before := Head{Size: x.Index, Root: leftSiblings(x, head.Size).Root()}
+		links = append(links, Link{record.Ref(tlog.RecordHash(x.Leaf)), before})
+	}
+	return links, nil
+}
+
+// leftSiblings returns the hashes of an inclusion proof that lie to the left of its leaf, which cover all earlier
+// leaves. It walks the path as section 2.1.3.2 of RFC 9162 does.
+func leftSiblings(x chainLink, size uint64) (left CompactRange) {
+	node, last := x.Index, size-1
+	for _, sibling := range x.Path {
+		for node == last && node&1 == 0 && node > 0 { // The last node of a level may have no sibling there.
+			node, last = node>>1, last>>1
+		}
+		if node&1 == 1 {
+			left = append(left, tlog.Hash(sibling))
+		}
+		node, last = node>>1, last>>1
+	}
+	slices.Reverse(left)
+	return left
 }

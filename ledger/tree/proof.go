@@ -98,11 +98,11 @@ func Check(p Proof, mesh record.Signed[record.Mesh]) (Proven, error) {
 	if err != nil {
 		return Proven{}, err
 	}
-	return checkInclusion(p, head)
+	return CheckUnder(p, head)
 }
 
-// checkInclusion verifies p's leaf and path against the given head, but not the head's signatures.
-func checkInclusion(p Proof, head Head) (Proven, error) {
+// CheckUnder verifies p's leaf and path against the given head, but not the head's signatures.
+func CheckUnder(p Proof, head Head) (Proven, error) {
 	if p.Index >= head.Size {
 		return Proven{}, fmt.Errorf("%w: index %d is out of range for log size %d", ErrProof, p.Index, head.Size)
 	}

@@ -125,6 +125,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 		end.Close()
 		return nil, fmt.Errorf("dial: %w", err)
 	}
+	view.WitnessAs(key, key.ID())
 	picker := wire.PickerOf(end)
 	picker.View = view
 	cl := &Client{key: key, endpoint: end, picker: picker, book: c.Book, blobs: blobs,

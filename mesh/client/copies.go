@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
@@ -51,24 +53,33 @@ func (c *Client) noteSuccessors(ctx context.Context, keeper record.NodeID) {
 	_ = c.book.AddSuccessors(addrs) // A home that is read-only still works while the keepers do.
 }
 
-// findMembers asks the keepers and the successors at once, and returns when one has answered or all have failed.
+// findMembers asks the keepers, and at once all nodes that may keep a team's ledger instead. It returns when a keeper
+// has answered, another node has reported a change, or all have failed.
 func (c *Client) findMembers(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	successors := c.book.Successors()
-	results := make(chan error, 1+len(successors))
-	go func() { results <- c.RefreshMembers(ctx) }()
-	for _, id := range successors {
-		go func() { results <- c.fetchMembers(ctx, id) }()
+	others := c.book.Successors()
+	if set := c.picker.View.Forks(); set.HasRestoration() {
+		former := set.FormerKeepers()
+		c.endpoint.LearnMesh(record.Mesh{Keepers: former}, nil)
+		others = append(others, wire.IDs(former)...)
 	}
-	for range cap(results) {
-		result := <-results
-		if ctx.Err() == nil {
-			err = result
-		}
-		if err == nil {
-			cancel()
-		}
+	var asking sync.WaitGroup
+	var hasChanged atomic.Bool
+	for _, id := range others {
+		asking.Go(func() {
+			if c.membersChanged(ctx, func(ctx context.Context) error { return c.fetchMembers(ctx, id) }) {
+				hasChanged.Store(true)
+				cancel()
+			}
+		})
+	}
+	if err = c.RefreshMembers(ctx); err == nil {
+		cancel()
+	}
+	asking.Wait()
+	if hasChanged.Load() {
+		return nil
 	}
 	return err
 }

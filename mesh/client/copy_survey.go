@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"net"
 	"net/netip"
@@ -80,7 +81,8 @@ func (c *Client) describeCopy(ctx context.Context, h wire.CopyHolder) (found Sur
 		c.endpoint.Learn(h.Node, net.UDPAddrFromAddrPort(addr))
 	}
 	found.Node = h.Node
-	if found.Err = c.fetchMembers(ctx, h.Node); found.Err != nil {
+	if err := c.fetchMembers(ctx, h.Node); err != nil && !errors.Is(err, wire.ErrOtherFork) {
+		found.Err = err
 		return found, nil
 	}
 	for part, err := range wire.Stream(ctx, c.endpoint, h.Node, wire.DescribeCopy, wire.Ack{}) {

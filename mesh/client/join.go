@@ -50,6 +50,7 @@ func (c Config) Join(
 	}
 	view, err := wire.NewView(rep.File, c.Members, func(record.Mesh) {})
 	if err == nil {
+		view.WitnessAs(key, key.ID())
 		err = view.Fetch(ctx, end, who)
 	}
 	if err == nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -35,9 +34,9 @@ func (c *Client) fetchMembers(ctx context.Context, from record.NodeID) error {
 
 // membersChanged runs a refresh and reports whether it found a change. A failed refresh leaves the known members.
 func (c *Client) membersChanged(ctx context.Context, refresh func(context.Context) error) bool {
-	before := c.Mesh().Value.MemberChanges()
+	before := c.Mesh().Value
 	_ = refresh(ctx)
-	return c.Mesh().Value.MemberChanges() > before
+	return !before.Extends(c.Mesh().Value)
 }
 
 func (c *Client) membersDue() bool {
@@ -60,11 +59,14 @@ func (c *Client) refreshIfDue(ctx context.Context) {
 
 // askMesh asks a gateway for addresses and membership changes, in one round trip.
 func (c *Client) askMesh(ctx context.Context, id record.NodeID) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { _ = c.fetchMembers(ctx, id) })
-	defer c.noteSuccessors(ctx, id) // It must follow askAddresses, which writes the same file.
-	return askAddresses(ctx, c.endpoint, id, c.Mesh().Value, c.book)
+	fetched := make(chan error, 1)
+	go func() { fetched <- c.fetchMembers(ctx, id) }()
+	err := askAddresses(ctx, c.endpoint, id, c.Mesh().Value, c.book)
+	c.noteSuccessors(ctx, id) // It must follow askAddresses, which writes the same file.
+	if errors.Is(<-fetched, wire.ErrOtherFork) {
+		return wire.ErrOtherFork
+	}
+	return err
 }
 
 // keeperHedge is how long Connect waits for a gateway before it asks the keepers whether the gateways have changed.

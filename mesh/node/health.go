@@ -31,7 +31,7 @@ func (n *Node) Problems() (all []wire.Problem) {
 		all = append(all, wire.Problem{Kind: wire.ProblemIO, Blocking: true, Detail: err.Error() + "; restart the node"})
 	}
 	if n.keeper != nil {
-		all = append(all, n.keeperProblems()...)
+		all = slices.Concat(all, n.keeperProblems(), n.splitProblems())
 	}
 	if n.gateway != nil {
 		all = append(all, n.gateway.Problems()...)

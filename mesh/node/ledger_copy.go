@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"iter"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -24,19 +25,13 @@ const (
 	copyPause = 500 * time.Millisecond
 	// copyRetry is the pause after an error.
 	copyRetry = 5 * time.Second
-	// formerKeeperPoll is how often a restored team's keeper tells the former ones about itself.
-	formerKeeperPoll = 15 * time.Second
 )
 
 // openCopy lets a team survive its keepers. Every other node copies the ledger.
 func (n *Node) openCopy() error {
 	wire.HandleStream(&n.mux, wire.DescribeCopy, n.describeCopy)
 	wire.HandleStream(&n.mux, wire.ReadCopy, n.readCopy)
-	switch {
-	case !n.mesh.Value.Params.Team:
-	case n.cfg.Keeper:
-		n.runs = append(n.runs, n.tellFormerKeepers)
-	default:
+	if n.mesh.Value.Params.Team && !n.cfg.Keeper {
 		c := &copier{n: n, keepers: wire.KeepersOf(n.mesh.Value, n.picker, n.ID())}
 		n.runs = append(n.runs, c.run)
 	}
@@ -121,37 +116,15 @@ func (c *copier) catchUp(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	return c.copy.Extend(head, func(yield func([]byte, error) bool) {
-		for leaf, err := range wire.AskStream(ctx, c.keepers, wire.Follow, wire.FollowRequest{From: q.Size}) {
+	return c.copy.Extend(head, rawLeaves(wire.AskStream(ctx, c.keepers, wire.Follow, wire.FollowRequest{From: q.Size})))
+}
+
+func rawLeaves(leaves iter.Seq2[wire.Leaf, error]) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
+		for leaf, err := range leaves {
 			if !yield(leaf.Raw, err) {
 				return
 			}
 		}
-	})
-}
-
-// tellFormerKeepers gives the membership chain to the keepers that a restoration has replaced. One that comes back
-// would otherwise go on with its own ledger, for the members who still know only it.
-func (n *Node) tellFormerKeepers(ctx context.Context) error {
-	if n.current().Founding().MemberChanges() == 0 {
-		return nil
 	}
-	for on := true; on; on = delay.Sleep(ctx, formerKeeperPoll) {
-		m := n.current()
-		chain, _ := n.view.Chain()
-		for _, k := range m.AllKeepers()[len(m.Keepers):] {
-			n.endpoint.LearnMesh(record.Mesh{Keepers: []record.Member{k}}, n.cfg.Network.Book.All())
-			short, cancel := context.WithTimeout(ctx, membersTimeout)
-			_, _ = wire.Call(short, n.endpoint, k.Key.ID(), wire.OfferMembers, wire.MembersReply{Chain: chain})
-			cancel()
-		}
-	}
-	return nil
-}
-
-func (n *Node) acceptMembers(_ context.Context, _ wire.Caller, q wire.MembersReply) (wire.Ack, error) {
-	if err := n.view.Accept(q.Chain); err != nil {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, "offer-members: "+err.Error())
-	}
-	return wire.Ack{}, nil
 }

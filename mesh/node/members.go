@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
-	"sync"
 	"time"
 
 	"idlemesh/ledger"
@@ -56,19 +55,11 @@ func (n *Node) pollMembers(ctx context.Context) error {
 }
 
 // findSuccessor looks for the chain of a restored team: in the home, where a command may have stored it, and then on
-// the operators' nodes.
+// the nodes that may keep its ledger now.
 func (n *Node) findSuccessor(ctx context.Context) {
-	if _, chain, _ := wire.ReadChain(n.cfg.Members, n.mesh); chain != nil {
-		_ = n.view.Accept(chain) // The next poll reports a file that cannot be used.
-	}
-	ctx, cancel := context.WithTimeout(ctx, membersTimeout)
-	defer cancel()
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	for _, id := range n.cfg.Network.Book.Successors() {
-		if id != n.ID() {
-			asking.Go(func() { _ = n.view.Fetch(ctx, n.endpoint, id) })
-		}
+	_ = n.view.Reload() // A command reports a file that cannot be used.
+	if n.mesh.Value.Params.Team {
+		n.askRivals(ctx, func(ctx context.Context, id record.NodeID) { _ = n.view.Fetch(ctx, n.endpoint, id) })
 	}
 }
 
@@ -122,7 +113,7 @@ func (n *Node) followMembers(ctx context.Context) error {
 func (n *Node) proveMembers(ctx context.Context) error {
 	m := n.ledger.Mesh()
 	n.view.Advance(m)
-	if _, proven := n.view.Chain(); proven >= m.Value.MemberChanges() {
+	if n.view.Forks().Has(m.Value) {
 		return nil
 	}
 	head := n.ledger.Head()
@@ -133,19 +124,16 @@ func (n *Node) proveMembers(ctx context.Context) error {
 	if chain != nil {
 		err = n.view.Accept(chain)
 	}
-	if _, proven := n.view.Chain(); err == nil && proven < m.Value.MemberChanges() {
+	if err == nil && !n.view.Forks().Has(m.Value) {
 		err = ledger.ErrUnordered
 	}
 	return err
 }
 
-func (n *Node) memberChain(ctx context.Context, _ wire.Caller, q wire.MembersRequest) (rep wire.MembersReply, _ error) {
+func (n *Node) memberChain(ctx context.Context, _ wire.Caller, q wire.MembersRequest) (wire.MembersReply, error) {
 	// A keeper's reply includes every change that its tree heads depend on, if it can. Otherwise it sends what it has.
 	if n.ledger != nil {
 		_ = n.proveMembers(ctx)
 	}
-	if chain, proven := n.view.Chain(); proven > q.Have {
-		rep.Chain = chain
-	}
-	return rep, nil
+	return n.view.Reply(q), nil
 }

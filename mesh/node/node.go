@@ -8,6 +8,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto"
 	"fmt"
 	"log/slog"
 	"net"
@@ -65,6 +66,8 @@ type Config struct {
 	// Operator identifies an additional key that may pause, drain and resume the provider. The node's own key may
 	// always do so.
 	Operator record.NodeID
+	// Owner, unless it is nil, is that key. A team's keeper signs with it the removals that a losing fork has made.
+	Owner crypto.Signer
 	// Workers configures the pool of worker processes.
 	Workers sandbox.Config
 	// CheckMemory limits the device memory of a task that a gateway recomputes on its CPU, in bytes. Zero means 1 GiB.
@@ -139,6 +142,7 @@ type Node struct {
 	picker   *wire.Picker // shares the health of keepers and gateways among the roles
 	blobs    *blob.Store
 	author   *author.Author
+	owner    *author.Author // nil unless this node belongs to a team, and has Config.Owner
 	pool     *sandbox.Pool
 	checker  *check.Runner // nil unless this node is a gateway or a keeper
 	mux      wire.Mux
@@ -162,6 +166,8 @@ type Node struct {
 	outdated   atomic.Pointer[wire.Problem] // set while the mesh has a release that this node lacks
 	askingPeer atomic.Bool                  // limits learnMembersFrom to one peer at a time
 
+	keepingLost sync.Mutex // lets one report at a time change lostDir
+
 	mu         sync.Mutex
 	lastActive time.Time // last time the node was active
 }
@@ -181,7 +187,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	n.cfg.Now, n.runs = n.clock.Now, append(n.runs, n.watchClock)
 	for _, step := range []func() error{
 		n.connect, n.openBlobs, n.openKeeper, n.openChecker, n.openGateway, n.openAuditor, n.openProvider,
-		n.openWitness, n.openCopy, n.openPaths, n.exportStatus,
+		n.openWitness, n.openCopy, n.openForks, n.openPaths, n.exportStatus,
 	} {
 		if err := step(); err != nil {
 			n.close()
@@ -196,7 +202,6 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	wire.Handle(&n.mux, wire.MeshFile, n.meshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
 	wire.Handle(&n.mux, wire.Members, n.memberChain)
-	wire.Handle(&n.mux, wire.OfferMembers, n.acceptMembers)
 	if c.Opened != nil {
 		c.Opened(n)
 	}

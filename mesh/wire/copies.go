@@ -42,3 +42,10 @@ type CopyDescription struct {
 	Head   *HeadReply  `cbor:"1,keyasint,omitempty"`
 	Holder *CopyHolder `cbor:"2,keyasint,omitempty"`
 }
+
+// A SetAside names a history that a node no longer extends.
+type SetAside struct {
+	Name string `cbor:"1,keyasint"`
+	Head string `cbor:"2,keyasint"`           // signed
+	From uint64 `cbor:"3,keyasint,omitempty"` // the first entry to read
+}

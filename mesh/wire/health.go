@@ -18,13 +18,14 @@ const (
 	ProblemBackup       ProblemKind = "backup"       // the last scheduled backup has failed
 	ProblemWrongKernel  ProblemKind = "wrong_kernel" // a device runs without a fast kernel that has failed a test
 	ProblemOutdated     ProblemKind = "outdated"     // the mesh has a release or a feature level that this node lacks
+	ProblemSplit        ProblemKind = "split"        // a keeper has entries of a team's losing fork
 )
 
 // ProblemKinds lists the kinds that this release reports.
 func ProblemKinds() []ProblemKind {
 	return []ProblemKind{
 		ProblemDiskFull, ProblemIO, ProblemStateFile, ProblemClock, ProblemDuplicateKey, ProblemUnreachable,
-		ProblemNoLeader, ProblemOverloaded, ProblemBackup, ProblemWrongKernel, ProblemOutdated,
+		ProblemNoLeader, ProblemOverloaded, ProblemBackup, ProblemWrongKernel, ProblemOutdated, ProblemSplit,
 	}
 }
 

@@ -303,4 +303,9 @@ var (
 	ReadCopy     = RPC[Ack, Leaf]{"read-copy", Anyone | Outsider}
 	// OfferMembers gives a membership chain to a node that would not ask for it. The chain must verify.
 	OfferMembers = RPC[MembersReply, Ack]{"offer-members", Anyone | Outsider}
+	// ExchangeForks gives a node the caller's evidence about the team's forks, and returns that node's.
+	ExchangeForks = RPC[ForkEvidence, ForkEvidence]{"exchange-forks", Anyone | Outsider}
+	// ReportSetAside has a keeper fetch the history of a losing fork from the caller, with ReadSetAside.
+	ReportSetAside = RPC[SetAside, Ack]{"report-set-aside", Anyone}
+	ReadSetAside   = RPC[SetAside, Leaf]{"read-set-aside", Keeper}
 )

@@ -198,7 +198,8 @@ func TestPods(t *testing.T) {
 			addr+"#"+id)
 	must(t, os.WriteFile(dir+"/policy.yaml", []byte(chart["ConfigMap"].(*core.ConfigMap).Data["policy.yaml"]), 0o600))
 	must(t, os.WriteFile(dir+"/spin.wasm", []byte(spin), 0o600))
-	run(t, "install", "-D", "-m", "400", "-t", dir+"/gateway", dir+"/operator/mesh.cbor", dir+"/operator/node.key")
+	run(t, "install", "-D", "-m", "400", "-t", dir+"/gateway", dir+"/operator/mesh.cbor", dir+"/operator/node.key",
+		dir+"/operator/mesh.new")
 	gateway := start(t, chart["StatefulSet"].(*apps.StatefulSet).Spec.Template.Spec, dir+"/gateway", "=:7117",
 		"="+addr) + "/metrics"
 	t.Setenv("IDLEMESH_JOIN", chart["Secret"].(*core.Secret).StringData["join"])

@@ -64,7 +64,8 @@ func refreshMembers(ctx context.Context, home string) {
 	if !joined || len(m.Value.Keepers) == 1 && isOwnNode(home, m.Value.Keepers[0].Key.ID()) {
 		return // The only keeper stores each change as it commits it.
 	}
-	if key, err := identity.New(); err == nil {
+	// The key signs what the home has seen of a team's dismissals, so it must be the member's.
+	if key, err := identity.Open(localnode.KeyFile(home)); err == nil {
 		localnode.User{Home: home, Key: key, Patience: showPatience}.Refreshed(ctx, m)
 	}
 }

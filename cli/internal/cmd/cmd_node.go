@@ -239,11 +239,6 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err := checkRoleFlags(c, cfg); err != nil {
 		return err
 	}
-	if cfg.Keeper {
-		if err := localnode.CheckLedgerNotLost(u.Home, m, time.Now()); err != nil {
-			return err
-		}
-	}
 	if cfg.Provider && !cfg.Gateway && !cfg.Keeper && !cfg.Witness {
 		if err := u.CheckAdmitted(c.Context, m, key.ID()); err != nil {
 			return err
@@ -259,10 +254,17 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err != nil {
 		return err
 	}
-	if err := localnode.RetireReplacedLedger(u.Home, m, key.ID(), time.Now()); err != nil {
+	err = localnode.SwitchLedger(u.Home, m, key.ID())
+	if err == nil && cfg.Keeper {
+		err = localnode.CheckLedgerNotLost(u.Home, m)
+	}
+	if err != nil {
 		return errors.Join(err, s.Release())
 	}
 	cfg.Operator, cfg.Gauge = u.Key.ID(), startupBenchTime
+	if m.Value.Params.Team {
+		cfg.Owner = u.Key
+	}
 	cfg.Machine = new(provider.LocalMachine)
 	handover.Report(c.Context, "node", cfg)
 	r, err := localnode.Run(c.Context, s, key, m, cfg)
@@ -270,7 +272,7 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 		return errors.Join(err, s.Release())
 	}
 	if cfg.Keeper {
-		if err := localnode.NoteLedgerKept(u.Home, m); err != nil { // A keeper with a full disk must still serve reads.
+		if err := localnode.NoteLedgerKept(u.Home); err != nil { // A keeper with a full disk must still serve reads.
 			fmt.Fprintln(t.Err, "warning: cannot record that this home holds the ledger:", err)
 		}
 	}

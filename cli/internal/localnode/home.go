@@ -70,7 +70,8 @@ func RootHome(c *cli.Context) (string, error) {
 //	alerts.yaml     the alert configuration; alerts-MESH.json holds the alert state
 //	mesh.cbor       the mesh that was created or joined; without it, the embedded mesh is used
 //	mesh.members    the membership chain, once the mesh's members have changed
-//	mesh.kept       the ID of that mesh, once this home has held its ledger
+//	mesh.members.forks    a team's other forks, and the evidence for the choice between them
+//	mesh.new        exists from the creation of a mesh until its first start
 //	announced-ID    the ledger index up to which rejected results have been announced
 //	addresses.json  gateway and keeper addresses in addition to those in mesh.cbor
 //	embedded.cbor   the mesh file of the embedded, single-node mesh
@@ -132,7 +133,10 @@ func InitMesh(home string, host identity.Key, m record.Mesh, simulated bool) err
 	if err != nil {
 		return fmt.Errorf("mesh init: %w", err)
 	}
-	return StoreMesh(home, signed)
+	if err := StoreMesh(home, signed); err != nil {
+		return err
+	}
+	return atomicfile.WriteFile(newMeshFile(home), nil)
 }
 
 // A SignedMesh is a signed mesh file.
@@ -188,9 +192,12 @@ func StoreMesh(home string, m SignedMesh) error {
 	case ok:
 		return errOtherMesh(old)
 	}
-	// A chain that is left from a mesh file that was moved away does not belong to m.
-	if err := os.Remove(MembersFile(MeshFile(home))); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	// What is left from a mesh file that was moved away does not belong to m.
+	chain := MembersFile(MeshFile(home))
+	for _, path := range []string{chain, wire.ForksFile(chain), newMeshFile(home)} {
+		if err := removeIfExists(path); err != nil {
+			return err
+		}
 	}
 	return atomicfile.WriteFile(MeshFile(home), m.Raw())
 }

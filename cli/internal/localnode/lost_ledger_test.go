@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/identity"
@@ -13,24 +12,24 @@ import (
 
 func TestOnlyKeeperStartsNoSecondLedger(t *testing.T) {
 	for name, tc := range map[string]struct {
-		keepers                    int
-		age                        time.Duration
-		hasRun, hasLedger, refuses bool
+		keepers                               int
+		isCreator, hasRun, hasLedger, refuses bool
 	}{
-		"the first start":            {keepers: 1, age: time.Hour},
-		"a restart":                  {keepers: 1, age: firstStartWithin, hasRun: true, hasLedger: true},
-		"a home of an older release": {keepers: 1, age: firstStartWithin, hasLedger: true},
-		"a lost ledger":              {keepers: 1, age: time.Hour, hasRun: true, refuses: true},
-		"a lost home":                {keepers: 1, age: firstStartWithin, refuses: true},
-		"one keeper of three":        {keepers: 3, age: firstStartWithin, hasRun: true},
+		"the first start":     {keepers: 1, isCreator: true},
+		"a restart":           {keepers: 1, isCreator: true, hasRun: true, hasLedger: true},
+		"a moved home":        {keepers: 1, hasLedger: true},
+		"a lost ledger":       {keepers: 1, isCreator: true, hasRun: true, refuses: true},
+		"a lost home":         {keepers: 1, refuses: true},
+		"one keeper of three": {keepers: 3, hasRun: true},
 	} {
-		home, now := t.TempDir(), time.Now()
+		home, mesh := t.TempDir(), record.Mesh{Keepers: make([]record.Member, tc.keepers)}
 		key, errKey := identity.New()
-		m, err := record.Sign(key, record.Mesh{
-			Keepers: make([]record.Member, tc.keepers), Created: record.At(now.Add(-tc.age)),
-		})
+		m, err := record.Sign(key, mesh)
+		if tc.isCreator {
+			err = errors.Join(err, InitMesh(home, key, mesh, false))
+		}
 		if tc.hasRun {
-			err = errors.Join(err, NoteLedgerKept(home, m))
+			err = errors.Join(err, NoteLedgerKept(home))
 		}
 		if tc.hasLedger {
 			err = errors.Join(err, os.MkdirAll(filepath.Join(NodeBase(home), "ledger", "store"), 0o700))
@@ -38,7 +37,7 @@ func TestOnlyKeeperStartsNoSecondLedger(t *testing.T) {
 		if err = errors.Join(errKey, err); err != nil {
 			t.Fatal(err)
 		}
-		if err := CheckLedgerNotLost(home, m, now); (err != nil) != tc.refuses {
+		if err := CheckLedgerNotLost(home, m); (err != nil) != tc.refuses {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

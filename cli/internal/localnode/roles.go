@@ -1,19 +1,24 @@
 package localnode
 
 import (
+	"errors"
+	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
+	"idlemesh/ledger"
 	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/node"
 	"idlemesh/mesh/wire"
 )
 
 // WatchRoles returns a function that reports whether the home's membership chain gives a node a role that m does
-// not, or has ended its roles by a restoration. A keeper that is removed in any other way must go on, because Raft's
+// not, or has ended its roles by a change of fork. A keeper that is removed in any other way must go on, because Raft's
 // majority may depend on it. The function verifies the chain only after the file has changed.
-func WatchRoles(home string, m SignedMesh, node record.NodeID) func() bool {
+func WatchRoles(home string, m SignedMesh, id record.NodeID) func() bool {
 	var seen time.Time
 	return func() bool {
 		info, err := os.Stat(MembersFile(MeshFile(home)))
@@ -22,26 +27,61 @@ func WatchRoles(home string, m SignedMesh, node record.NodeID) func() bool {
 		}
 		seen = info.ModTime()
 		now, _, err := JoinedMesh(home)
-		if err != nil || now.Ref() != m.Ref() || !now.Value.Extends(m.Value) {
+		if err != nil || now.Ref() != m.Ref() || m.Value.Extends(now.Value) {
 			return false
 		}
-		had, has := wire.RolesIn(m.Value, node), wire.RolesIn(now.Value, node)
-		isRestored := now.Value.Founding().MemberChanges() > m.Value.MemberChanges()
-		return has&^had != 0 || isRestored && had != wire.Anyone
+		had, has := wire.RolesIn(m.Value, id), wire.RolesIn(now.Value, id)
+		return has&^had != 0 || node.ForkName(now.Value) != node.ForkName(m.Value) && had != wire.Anyone
 	}
 }
 
-// RetireReplacedLedger moves aside the ledger of a node that a restored team no longer has as a keeper. It may have
-// entries that the team lacks, and would contradict the team's ledger if the node became a keeper again.
-func RetireReplacedLedger(home string, m SignedMesh, node record.NodeID, now time.Time) error {
-	if _, isKeeper := m.Value.Keeper(node); isKeeper || m.Value.Founding().MemberChanges() == 0 {
+// SwitchLedger gives the node of a restored team the ledger of the chosen fork, or none. It sets that of another fork
+// aside under the fork's name, because the team returns to it if a restoration proves void.
+func SwitchLedger(home string, m SignedMesh, id record.NodeID) error {
+	_, errForks := os.Stat(wire.ForksFile(MembersFile(MeshFile(home))))
+	if errForks != nil && m.Value.Founding().MemberChanges() == 0 {
+		return nil
+	}
+	base, chosen := NodeBase(home), node.ForkName(m.Value)
+	if held, ok := forkOfLedger(filepath.Join(base, "ledger"), m); ok && held != chosen {
+		for _, name := range []string{"quorum", "ledger"} {
+			dir := filepath.Join(base, name)
+			if err := moveIfExists(dir, dir+"."+held); err != nil {
+				return err
+			}
+		}
+	}
+	_, isKeeper := m.Value.Keeper(id)
+	if _, err := os.Stat(filepath.Join(base, "ledger")); err == nil || !isKeeper {
 		return nil
 	}
 	for _, name := range []string{"quorum", "ledger"} {
-		dir := filepath.Join(NodeBase(home), name)
-		if err := quorum.Retire(nil, dir, now); err != nil {
+		dir := filepath.Join(base, name)
+		if err := moveIfExists(dir+"."+chosen, dir); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// forkOfLedger reports false for a ledger that is missing, empty or damaged. Opening the keeper reports the damage.
+func forkOfLedger(dir string, m SignedMesh) (name string, ok bool) {
+	m.Value = m.Value.File()
+	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return "", false
+	}
+	defer l.Close()
+	return node.ForkName(l.Mesh().Value), l.UnsignedHead().Size > 0
+}
+
+// moveIfExists renames a directory, and first moves aside any that has the new name.
+func moveIfExists(from, to string) error {
+	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := quorum.Retire(nil, to, time.Now()); err != nil {
+		return err
+	}
+	return os.Rename(from, to)
 }

@@ -120,7 +120,7 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 
 // verifyDir verifies a local copy of the ledger and its signed tree head, without a node.
 func (t Commands) verifyDir(c *cli.Context) error {
-	f, err := openLocalLedger(c)
+	f, err := t.openLocalLedger(c)
 	if err != nil {
 		return err
 	}

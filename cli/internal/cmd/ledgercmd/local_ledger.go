@@ -90,7 +90,7 @@ func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src ledg
 	if err != nil {
 		return err
 	}
-	f, err := openLocalLedger(c)
+	f, err := t.openLocalLedger(c)
 	if err != nil {
 		return err
 	}
@@ -106,23 +106,22 @@ type localLedger struct {
 	ledger *ledger.Ledger
 	mux    wire.Mux
 	conns  sync.WaitGroup
+	replay *ledgerview.Replay // holds the ledger if the directory is a node's copy, which has no indexes
 }
 
-func openLocalLedger(c *cli.Context) (*localLedger, error) {
+func (t Commands) openLocalLedger(c *cli.Context) (*localLedger, error) {
 	mesh, err := trustedMesh(c)
 	if err != nil {
 		return nil, err
 	}
 	dir := c.String("dir")
-	if _, err := os.Stat(filepath.Join(dir, "store")); err != nil {
-		return nil, term.Usage("meshctl ledger mirror DIR",
-			"--dir: %s contains no ledger; use a mirror, a backup, or the ledger directory of a stopped node", dir)
-	}
 	f := &localLedger{mesh: mesh}
-	if f.ledger, err = ledger.OpenReadOnly(dir, mesh, ledger.Config{Log: slog.New(slog.DiscardHandler)}); err != nil {
-		if errors.Is(err, ledger.ErrLocked) {
-			return nil, &term.Refusal{Status: 1, Text: err.Error(), Next: "stop the node, or omit --dir to query it"}
-		}
+	if _, errCopy := ledger.CopyHead(dir); errCopy == nil {
+		err = t.replayCopy(c, dir, f)
+	} else {
+		f.ledger, err = openLedgerDir(dir, mesh)
+	}
+	if err != nil {
 		return nil, err
 	}
 	f.mux.Roles = func(record.NodeID) wire.Role { return wire.Anyone }
@@ -130,9 +129,38 @@ func openLocalLedger(c *cli.Context) (*localLedger, error) {
 	return f, nil
 }
 
+func openLedgerDir(dir string, mesh record.Signed[record.Mesh]) (*ledger.Ledger, error) {
+	if _, err := os.Stat(filepath.Join(dir, "store")); err != nil {
+		return nil, term.Usage("meshctl ledger mirror DIR",
+			"--dir: %s contains no ledger; use a mirror, a backup, or the ledger directory of a stopped node", dir)
+	}
+	l, err := ledger.OpenReadOnly(dir, mesh, ledger.Config{Log: slog.New(slog.DiscardHandler)})
+	if errors.Is(err, ledger.ErrLocked) {
+		return nil, &term.Refusal{Status: 1, Text: err.Error(), Next: "stop the node, or omit --dir to query it"}
+	}
+	return l, err
+}
+
+// replayCopy gives f the entries of a node's copy, which may be of any of a team's forks.
+func (t Commands) replayCopy(c *cli.Context, dir string, f *localLedger) (err error) {
+	f.mesh.Value = f.mesh.Value.File()
+	if f.replay, err = ledgerview.NewReplay(f.mesh); err != nil {
+		return err
+	}
+	f.ledger = f.replay.Ledger
+	if err = t.replayFrom(c.Context, term.CommandName(c), dir, f.replay); err != nil {
+		f.replay.Close()
+	}
+	return err
+}
+
 func (f *localLedger) close() {
 	f.conns.Wait()
-	f.ledger.Close()
+	if f.replay != nil {
+		f.replay.Close()
+	} else {
+		f.ledger.Close()
+	}
 }
 
 // Open implements wire.Opener. Every connection goes to the in-process keeper.
@@ -163,7 +191,7 @@ func (f *localLedger) Parties(ctx context.Context, prefix string) ([]record.Node
 
 func (f *localLedger) Prove(_ context.Context, index uint64) (tree.Proof, error) {
 	p, err := f.ledger.Prove(index)
-	if errors.Is(err, ledger.ErrReadOnly) {
+	if errors.Is(err, ledger.ErrReadOnly) || f.replay != nil {
 		return p, term.Usage("meshctl ledger backup DIR",
 			"this directory has no tree head signed by the keepers, so its entries cannot be proved; use a mirror or a backup")
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 
 	"idlemesh/cli/internal/localnode"
 	"idlemesh/cli/internal/term"
 	"idlemesh/ledger"
+	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/node"
 )
@@ -23,6 +23,9 @@ func (t Commands) TakeLongestCopy(
 	own := entriesIn(r.From, r.Mesh)
 	local := filepath.Join(localnode.NodeBase(r.Home), node.CopyDir) // The home's node may be stopped.
 	dirs := []string{local}
+	for _, name := range node.SetAsideCopies(localnode.NodeBase(r.Home)) { // The node may have followed a void fork.
+		dirs = append(dirs, filepath.Join(localnode.NodeBase(r.Home), name))
+	}
 	if _, isKeeper := r.Mesh.Value.Keeper(r.Node.ID()); isKeeper {
 		dirs = append(dirs, filepath.Join(localnode.NodeBase(r.Home), "ledger"))
 	}
@@ -60,18 +63,18 @@ func (t Commands) TakeLongestCopy(
 	}
 }
 
-// entriesIn returns the number of entries in a copy or a ledger, or zero if it cannot be read.
+// entriesIn returns the number of entries in a copy or a ledger, or zero if it cannot be read or is a copy of
+// another fork.
 func entriesIn(dir string, m localnode.SignedMesh) uint64 {
-	if head, err := ledger.CopyHead(dir); err == nil {
-		return head.Size
-	}
-	m.Value = m.Value.File()
-	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
+	h, err := ledger.OpenHistory(dir, m)
 	if err != nil {
 		return 0
 	}
-	defer l.Close()
-	return l.UnsignedHead().Size
+	defer h.Close()
+	if _, err := tree.Open(h.Head.Note, m); h.Head.Note != "" && err != nil {
+		return 0
+	}
+	return h.Head.Size
 }
 
 // download stores a node's copy in a directory, and verifies it against its head.

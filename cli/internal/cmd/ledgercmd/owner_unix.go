@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"idlemesh/cli/internal/localnode"
+	"idlemesh/mesh/wire"
 )
 
 // returnToOwner gives the keys and the node's files in a home to the home's owner, after a command that root has run
@@ -38,6 +39,7 @@ func returnToOwner(home, base string) error {
 	mesh := localnode.MeshFile(home)
 	for _, path := range []string{
 		base, base + ".lock", localnode.KeyFile(home), localnode.NodeKeyFile(home), mesh, localnode.MembersFile(mesh),
+		wire.ForksFile(localnode.MembersFile(mesh)),
 	} {
 		name, err := filepath.Rel(home, path)
 		if err == nil {

@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"iter"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -54,7 +51,10 @@ func (t Commands) RestoreTeam(ctx context.Context, r Restoration) (size uint64, 
 		return 0, last, err
 	}
 	var chain []byte
-	err = t.replayFrom(ctx, r.From, file, replay)
+	err = t.replayFrom(ctx, restoreTeam, r.From, replay)
+	if refusal, ok := errors.AsType[*term.Refusal](err); ok {
+		refusal.Next = anotherCopy
+	}
 	size, last = replay.Next(), replay.Ledger.Time().Time()
 	if err == nil {
 		chain, err = r.appendTo(ctx, replay)
@@ -70,41 +70,33 @@ func (t Commands) RestoreTeam(ctx context.Context, r Restoration) (size uint64, 
 }
 
 // replayFrom applies all entries in a directory, and compares the result with that directory's tree head.
-func (t Commands) replayFrom(ctx context.Context, dir string, file localnode.SignedMesh, to *ledgerview.Replay) error {
-	var rows iter.Seq2[ledger.Row, error]
-	head, err := ledger.CopyHead(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		var l *ledger.Ledger
-		if l, err = ledger.OpenReadOnly(dir, file, ledger.Config{Log: slog.New(slog.DiscardHandler)}); err == nil {
-			defer l.Close()
-			head, rows = l.UnsignedHead(), l.Query(ctx, ledger.Query{})
-		}
-	} else {
-		rows = ledger.ReadCopy(dir, head.Size)
-	}
+func (t Commands) replayFrom(ctx context.Context, command, dir string, to *ledgerview.Replay) error {
+	h, err := ledger.OpenHistory(dir, to.Ledger.Mesh())
 	if err != nil {
-		return &term.Refusal{Status: 5, Text: fmt.Sprintf("%s: %v", restoreTeam, err), Next: anotherCopy}
+		return &term.Refusal{Status: 5, Text: fmt.Sprintf("%s: %v", command, err)}
 	}
+	defer h.Close()
+	head := h.Head
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	for row, err := range rows {
+	for row, err := range h.Rows(ctx) {
 		if err == nil {
 			err = to.Add(wire.Row{Index: row.Index, Time: row.Time, Entry: row.Entry})
 		}
 		if err = errors.Join(err, context.Cause(ctx)); err != nil {
-			return &term.Refusal{Status: 7, Text: err.Error(), Next: anotherCopy}
+			return &term.Refusal{Status: 7, Text: err.Error()}
 		}
-		scr.At("restore", to.Next(), head.Size, fmt.Sprintf("%d of %d entries", to.Next(), head.Size))
+		scr.At("replay", to.Next(), head.Size, fmt.Sprintf("%d of %d entries", to.Next(), head.Size))
 	}
 	err = to.Flush()
 	if err == nil && to.Ledger.UnsignedHead().Root != head.Root {
-		err = fmt.Errorf("%s: the entries in %s do not match their tree head", restoreTeam, dir)
+		err = fmt.Errorf("%s: the entries in %s do not match their tree head", command, dir)
 	}
 	if err == nil && head.Note != "" {
 		_, err = tree.Open(head.Note, to.Ledger.Mesh())
 	}
 	if err != nil {
-		return &term.Refusal{Status: 7, Text: err.Error(), Next: anotherCopy}
+		return &term.Refusal{Status: 7, Text: err.Error()}
 	}
 	return nil
 }
@@ -116,7 +108,7 @@ const anotherCopy = "fetch the directory node/copy from the home of a member who
 func (r Restoration) appendTo(ctx context.Context, replay *ledgerview.Replay) ([]byte, error) {
 	l := replay.Ledger
 	m := l.Mesh().Value
-	if !m.Extends(r.Mesh.Value) { // The members would reject a chain that lacks a change which they know.
+	if !m.Extends(r.Mesh.Value) { // The restoration would undo a change that this machine knows.
 		return nil, &term.Refusal{Status: 7, Next: anotherCopy,
 			Text: fmt.Sprintf("%s: %s ends before the team's last change of operators or keepers", restoreTeam, r.From)}
 	}
