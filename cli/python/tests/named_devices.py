@@ -251,8 +251,8 @@ def _plain(x):
 def main():
     """Writes the result of each case on each device, or its traceback."""
     results = {}
-    for name, function in CASES.items():
-        for device in DEVICES:
+    for device in DEVICES:  # Once a script has named the GPU, its other models no longer move to the mesh.
+        for name, function in CASES.items():
             torch.manual_seed(0)
             try:
                 results[f"{name} {device}"] = _plain(function(device))

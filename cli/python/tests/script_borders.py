@@ -7,6 +7,7 @@ _MOVES = (
     "kept.append(p.detach().cpu())",
     'kept.append(p.data.to("cpu"))',
     "kept.append(p.detach().to(device))",
+    'kept.append(p.detach() if p.device.type == "cpu" else p.detach().cpu())',
     "kept.append(p.detach().cpu().numpy())",
     "kept.append(p.detach().cpu().to(p.device))",
     'kept.append(accelerate.utils.send_to_device(model.state_dict(), "cpu"))',
@@ -93,7 +94,7 @@ _SEEDS = (
     """,
     """
     drawn = []
-    for ones in (torch.ones(40, device="cuda"), (0 * p.detach().sum()).cuda() + torch.ones(40).cuda()):
+    for ones in (torch.ones(40, device=device), (0 * p.detach().sum()).to(device) + torch.ones(40).to(device)):
         torch.manual_seed(5)
         drawn.append(F.dropout(ones, 0.5))
     record("$name", torch.equal(*drawn))

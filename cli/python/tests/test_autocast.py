@@ -94,7 +94,7 @@ def test_traced_function_follows_the_rules():
 def test_script_follows_the_rules():
     with on_mesh():
         for device in ("cpu", "cuda"):
-            assert_follows_the_rules(*Mixed(device).cuda()(torch.randn(4, 4).cuda()))
+            assert_follows_the_rules(*Mixed(device).to(device)(torch.randn(4, 4).to(device)))
 
 
 class Writing(nn.Module):

@@ -10,6 +10,7 @@ import torch.nn.functional as F
 import transformers as T
 from devices import SharedLink, on_mesh, run_both
 from idlemesh._device import executor
+from idlemesh._device.tensor import DeviceTensor
 from idlemesh._lower import decompositions
 from idlemesh._remote.link import Link
 from torch import nn
@@ -271,3 +272,32 @@ def test_interrupt_waits_for_the_request_in_progress(link, monkeypatch, request)
         with pytest.raises(KeyboardInterrupt):
             y.tolist()
         torch.testing.assert_close(y.detach().cpu(), (model.weight.sum(1) + model.bias).detach().cpu())
+
+
+def test_data_on_the_gpu_is_uploaded_once_until_it_changes(link):
+    def train(device):
+        torch.manual_seed(0)
+        model, features = nn.Linear(256, 2).to(device), torch.randn(2, 512, 256).to(device)
+        losses = steps(model, range(6), lambda _: model(features).square().mean())
+        features.mul_(0.5)
+        losses += steps(model, range(2), lambda _: model(features.transpose(0, 1)[:]).square().mean())
+        return [loss.item() for loss in losses]
+
+    want = train("cpu")
+    before = link.usage.sent_bytes
+    with on_mesh(link):
+        assert train("cuda") == pytest.approx(want, rel=1e-3)
+    assert link.usage.sent_bytes - before < 4.5 * 2**20
+
+
+def test_large_product_on_the_gpu_needs_no_model_and_the_cpus_tensors_stay(link):
+    bank, blur = torch.randn(1024, 256), nn.Conv2d(1, 1, 3)
+    with on_mesh(link) as session:
+        on_gpu = bank.cuda()
+        assert on_gpu.sum() != 0 and not session.statistics.waits
+        scores = on_gpu @ on_gpu.T
+        assert type(scores) is DeviceTensor and scores.is_cuda
+        kept = torch.zeros(1024).copy_(scores[0])
+        assert type(kept) is type(blur(torch.ones(1, 4, 4))) is torch.Tensor
+    torch.testing.assert_close(kept, bank @ bank[0], rtol=1e-3, atol=1e-3)
+    assert (session.statistics.mesh_work, session.statistics.client_work) == (2**28, 0)

@@ -9,7 +9,7 @@ from idlemesh._frameworks import substitutes
 from idlemesh._frameworks.attachment import Attachment
 from idlemesh._frameworks.driver import Driver
 from idlemesh._frameworks.lion import Lion
-from launching import differences, run_on_mesh
+from launching import differences, run_locally, run_on_mesh
 
 
 def run(tmp_path, source):
@@ -23,7 +23,7 @@ import safetensors.torch, torch, transformers, warnings
 
 warnings.simplefilter("error", UserWarning)
 assert torch.cuda.is_available() and torch.cuda.device_count() == 1 and torch.cuda.is_bf16_supported()
-assert not transformers.utils.is_torch_cuda_available()
+assert transformers.utils.is_torch_cuda_available()
 device = torch.accelerator.current_accelerator()
 torch.cuda.set_device(0)
 torch.cuda.manual_seed_all(0)
@@ -58,8 +58,14 @@ event = torch.Stream(device).record_event(torch.Event(enable_timing=True))
 assert start.elapsed_time(event) > 0 and not torch.cuda.is_current_stream_capturing()
 assert torch.__version__ < (2, 10) or torch.accelerator.get_memory_info() == torch.cuda.mem_get_info()
 assert torch.cuda.initial_seed() == 0
-assert torch.cuda.memory_stats()["allocated_bytes.all.peak"] == torch.cuda.memory_stats()["num_ooms"] == 0
-assert start.elapsed_time(end) > 0 and torch.cuda.max_memory_allocated() == 0
+assert torch.cuda.memory_stats()["allocated_bytes.all.peak"] == torch.cuda.max_memory_allocated()
+assert start.elapsed_time(end) > 0 and torch.cuda.max_memory_allocated() >= torch.cuda.memory_allocated() > 0
+before = torch.cuda.memory_allocated()
+large = model.module.bias.detach().repeat(1000)
+assert torch.cuda.memory_allocated() == before + 4000
+del large
+torch.cuda.reset_peak_memory_stats()
+assert torch.cuda.max_memory_allocated() == before
 
 state = torch.cuda.get_rng_state()
 first = torch.rand_like(model.module.weight)
@@ -143,6 +149,120 @@ def test_rules_of_a_gpu_hold(tmp_path):
     run(tmp_path, KEPT)
 
 
+PUBLIC_NAMES = """
+import inspect, idlemesh, pytest, torch, transformers
+from torch.utils._triton import has_triton
+
+x = torch.ones(2, device="cuda")
+samples = dict(device=0, peer_device=0, obj=x, seed=0, stream=torch.cuda.Stream(), device_type="cuda", fwd=len, bwd=len)
+samples |= dict(new_state=torch.cuda.get_rng_state(), new_states=torch.cuda.get_rng_state_all(), callables=len)
+refused = set()
+for module in (torch.cuda, torch.accelerator, torch.amp):
+    for name in module.__all__:
+        member = getattr(module, name)
+        if not callable(member):
+            continue
+        try:
+            parameters = inspect.signature(member).parameters.values()
+        except ValueError:  # A class that is written in C has no signature.
+            parameters = []
+        required = [p for p in parameters if p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
+        named = {p.name: samples[p.name] for p in required if p.kind is p.KEYWORD_ONLY}
+        try:
+            result = member(*(samples.get(p.name) for p in required if p.name not in named), **named)
+            if hasattr(result, "__enter__"):
+                with result:
+                    pass
+        except idlemesh.Unsupported as error:
+            assert "Idlemesh" in str(error)
+            refused.add(name)
+assert {"cudart", "ExternalStream", "graph", "temperature"} <= refused and "synchronize" not in refused
+assert not has_triton() and not transformers.utils.is_triton_available() and not torch.distributed.is_nccl_available()
+pytest.raises(idlemesh.Unsupported, torch.UntypedStorage, 1, device="cuda")
+if torch.version.cuda:
+    import triton
+    pytest.raises(idlemesh.Unsupported, lambda: triton.runtime.driver.active.get_current_device())
+"""
+
+
+def test_each_public_name_of_cuda_works_or_is_refused(tmp_path):
+    run(tmp_path, PUBLIC_NAMES)
+
+
+IDIOMS = """
+import copy, os, sys, idlemesh, pytest, torch, transformers
+import torch.nn.functional as F
+from torch.nn.attention import SDPBackend, flex_attention, sdpa_kernel
+from torch.utils.checkpoint import checkpoint
+
+os.mkdir("site-packages")
+with open("site-packages/kit.py", "w") as file:
+    file.write("import torch\\ndef see(x): return torch.cuda.is_available(), x.device, x.is_cuda, x.is_cpu\\n")
+    file.write("def clear(x): x.untyped_storage().fill_(0)\\n")
+sys.path.append(os.path.abspath("site-packages"))
+import kit
+
+class Picture(torch.Tensor):
+    pass
+
+model, x = torch.nn.Linear(3, 2).cuda(), torch.randn(4, 3).cuda()
+for tensor in (x, model(x), torch.ones(1).as_subclass(Picture).cuda()):
+    assert kit.see(tensor) == (True, torch.device("cuda:0"), True, False)
+assert torch.Generator("cuda").device == x.device
+cleared = model(x).detach()
+kit.clear(cleared)
+assert not (cleared + 0).any()
+assert not torch.nn.utils.rnn.pack_sequence([x.cpu()]).cuda().cpu().data.is_cuda
+assert torch.nn.EmbeddingBag(3, 2).cuda()(torch.ones(2, 2, dtype=torch.long).cuda()).is_cuda
+
+twin = copy.deepcopy(model)
+for layer, is_capturable in ((model, True), (twin, False)):
+    optimizer = torch.optim.Adam(layer.parameters(), 0.1, capturable=is_capturable)
+    layer(x).square().sum().backward()
+    optimizer.step()
+torch.testing.assert_close(model.weight, twin.weight)
+assert torch.cond(model(x).square().sum() > 0, torch.neg, torch.abs, (x,)).equal(-x)
+with sdpa_kernel(SDPBackend.EFFICIENT_ATTENTION):
+    F.scaled_dot_product_attention(*[x[None, None]] * 3)
+pytest.raises(idlemesh.Unsupported, flex_attention.flex_attention, *[x[None, None]] * 3)
+with torch.profiler.profile(), torch.cuda.nvtx.range("step"):
+    model(x)
+
+state = torch.get_rng_state()
+F.fractional_max_pool2d(torch.rand(1, 8, 8, device="cuda"), 2, 3)
+assert state.equal(torch.get_rng_state())
+model.zero_grad()
+dropped = checkpoint(lambda rows: F.dropout(model(rows.cuda())), torch.ones(50, 3), use_reentrant=False)
+dropped.sum().backward()
+assert model.bias.grad.equal(2.0 * (dropped != 0).sum(0))
+
+sizes = dict(hidden_size=8, intermediate_size=8, num_hidden_layers=1, num_attention_heads=2, num_key_value_heads=2)
+experts = transformers.MixtralForCausalLM(transformers.MixtralConfig(vocab_size=9, num_local_experts=3, **sizes))
+tokens = torch.randint(9, (2, 5))
+logits = experts(tokens).logits.tolist()
+torch.testing.assert_close(experts.cuda()(tokens.cuda()).logits.tolist(), logits, rtol=1e-3, atol=1e-5)
+"""
+
+
+def test_installed_code_and_idioms_of_a_gpu(tmp_path):
+    run(tmp_path, IDIOMS)
+
+
+ONE_RANK = """
+import os, accelerate, torch
+
+os.environ.update(LOCAL_RANK="0", RANK="0", WORLD_SIZE="1")
+torch.distributed.init_process_group("nccl", store=torch.distributed.HashStore(), rank=0, world_size=1)
+accelerator = accelerate.Accelerator()
+outputs = accelerator.prepare(torch.nn.Linear(3, 2))(torch.ones(4, 3, device=accelerator.device))
+assert outputs.is_cuda and accelerator.gather(outputs).equal(outputs)
+"""
+
+
+def test_accelerate_gathers_from_one_rank(tmp_path):
+    run(tmp_path, ONE_RANK)
+
+
 LLAMA = """
 import json, peft, torch, transformers as T
 from trainer_tasks import SIZES, arguments
@@ -211,3 +331,42 @@ def test_lion_follows_the_sign_of_momentum_and_gradient():
         weight.grad = torch.tensor(gradient)
         optimizer.step()
     assert weight.tolist() == pytest.approx([0.62, 0.82])
+
+
+TOO_LARGE = """
+import json, accelerate, torch
+
+torch.manual_seed(0)
+device = "cuda" if torch.cuda.is_available() else "cpu"
+model = torch.nn.Linear(4, 4096).to(device)
+optimizer = torch.optim.Adam(model.parameters(), 0.01, eps=1e-4)
+losses, sizes = [], []
+
+def train(rows, steps):
+    for _ in range(steps):
+        optimizer.zero_grad()
+        outputs = model(torch.linspace(0, 1, 4 * rows).view(rows, 4).to(device))
+        loss = (outputs.softmax(0) * outputs).sum()
+        loss.backward()
+        optimizer.step()
+    losses.append(loss.item())
+
+for rows in $sizes:
+    with torch.no_grad():
+        model.bias.mul_(0.5)
+    try:
+        if device == "cuda" or rows < 100:
+            train(rows, 3)
+            sizes.append(rows)
+    except torch.OutOfMemoryError as error:
+        assert accelerate.utils.memory.should_reduce_batch_size(error)
+with open("result.json", "w") as file:
+    json.dump([sizes, losses, model.bias[:9].tolist()], file)
+"""
+
+
+@pytest.mark.gateway_flags("--provider", "--device=cpu", "--cpu-memory=2GiB")
+@pytest.mark.parametrize("sizes", [(8, 200_000, 16), (200_000, 16)])
+def test_script_goes_on_after_running_out_of_memory(mesh, tmp_path, sizes):
+    source = TOO_LARGE.replace("$sizes", str(sizes))
+    assert not list(differences(run(tmp_path, source).result, run_locally(tmp_path / "local", source).result))

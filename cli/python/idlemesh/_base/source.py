@@ -86,6 +86,12 @@ def is_library(file: str) -> bool:
     return _author(file) is _Author.LIBRARY
 
 
+@functools.cache
+def library_of(file: str) -> str | None:
+    """Returns the top-level name of the installed library that a source file belongs to, or None."""
+    return next(iter(_within_library(Path(file))), None)
+
+
 def here() -> Location:
     """Returns the innermost line of the user's code on the stack, and the library's line to which it has led."""
     return located(callers(sys._getframe(1)))

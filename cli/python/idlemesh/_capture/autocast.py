@@ -124,7 +124,7 @@ def _create(
     """Notes what a context asks for. That of a GPU is created disabled, so that PyTorch does not look for one."""
     create(context, device_type, dtype, enabled and device_type == "cpu", cache_enabled)
     states = {}
-    if device_type == "cuda":  # Libraries ask about the type of a tensor's device, which to them is the CPU's.
+    if device_type == "cuda":  # A trace's tensors are on the CPU, and so are all tensors to PyTorch's kernels.
         context._enabled = bool(enabled)
         states["cpu"] = context._enabled, context.fast_dtype
     context._asks_for_half, context._states = repeats or (bool(enabled) and dtype is not torch.float32, states)
@@ -156,9 +156,9 @@ def _recomputation_settings(settings: Callable[..., Any], /, *args: Any, **kwarg
     return tuple(of_device and of_device | changes for of_device in settings(*args, **kwargs))
 
 
-def _cast_inputs(cast: Callable[..., Any], value: Any, _: str, dtype: torch.dtype) -> Any:
-    """Lets custom_fwd convert the mesh's tensors, whose device has the CPU's type."""
-    return cast(value, "cpu", dtype)
+def _cast_inputs(cast: Callable[..., Any], value: Any, device_type: str, dtype: torch.dtype) -> Any:
+    """Lets custom_fwd also convert the tensors on the CPU, where a trace keeps all of them."""
+    return cast(cast(value, device_type, dtype), "cpu", dtype)
 
 
 def _patch(undo: ExitStack) -> None:

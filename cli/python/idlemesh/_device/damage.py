@@ -1,4 +1,4 @@
-"""Decides which calls still run after one has failed on the device, so that a notebook keeps its model.
+"""Decides which calls still run after one has failed on the device, so that a script keeps its model.
 
 Locally, the exception would have skipped the calls that the script has queued since. None of them may therefore change
 a tensor from before the failure. Their new tensors are computed, unless they depend on a call that is left out. Those
@@ -10,11 +10,29 @@ from typing import NamedTuple
 
 import torch
 
-from .._base.errors import Error, JobFailed
+from .._base.errors import Error, JobFailed, NoProvider
+from .._base.source import Location, describe
+from .._remote.replies import RunFailed, TooLarge
 from .buffers import Buffer, Entry, Weight, Zeros
 from .segment import Segment
 
 _SPOILED = "spoiled"
+
+
+class OutOfMemory(JobFailed, torch.OutOfMemoryError):
+    """The device lacks the memory for a graph."""
+
+
+class OutOfMemoryEverywhere(NoProvider, torch.OutOfMemoryError):
+    """No provider has the memory for a script's first graph."""
+
+
+def error_of(failure: RunFailed, location: Location) -> Error:
+    if not failure.is_out_of_memory:
+        return JobFailed(failure.reason + describe(location))
+    kind = OutOfMemoryEverywhere if isinstance(failure, TooLarge) else OutOfMemory
+    # Searches for a batch size look for the first words.
+    return kind(f"CUDA out of memory. Use a smaller batch, or a larger GPU: {failure.reason}{describe(location)}")
 
 
 class Origin(NamedTuple):
@@ -35,6 +53,8 @@ class Damage:
         """The failure that the script has yet to be told of."""
         self.has_occurred = False
         """Whether any buffer may be spoiled."""
+        self.left_out: set[Entry] = set()
+        """The calls that have not run because of the latest failure. The caller clears them."""
         self._younger: set[Buffer] = set()  # These were created after the failure.
         self._unchanged: set[Buffer] = set()  # A call that is left out would have overwritten these.
 
@@ -53,9 +73,12 @@ class Damage:
             created = [value.buffer for value in entry.results]
             written = [operands[i] for i in entry.signature.written]
             self._younger.update(created)
-            if cause is None and self._unchanged.isdisjoint(operands) and self._younger.issuperset(written):
+            # After a lack of memory, the later steps would fail too, and each failure costs another job.
+            may_run = cause is None and not isinstance(self.failure, torch.OutOfMemoryError)
+            if may_run and self._unchanged.isdisjoint(operands) and self._younger.issuperset(written):
                 sound.append(entry)
                 continue
+            self.left_out.add(entry)
             self.spoil([*created, *self._younger.intersection(written)], self.failure)
             for buffer in set(written) - self._younger:
                 self._unchanged.add(buffer)

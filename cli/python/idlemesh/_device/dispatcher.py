@@ -31,11 +31,12 @@ from .collector import Collector
 from .executor import Executor
 from .memory import have_same_bytes, is_loan_in_use, note_loan
 from .names import CPU, GPU, named
+from .residents import MIN_MESH_WORK, Residents, multiply_adds
 from .signatures import DeviceSignature, Route, is_storable
 from .staging import results_on, run_staged
 from .statistics import Statistics
 from .step import Phase
-from .tensor import DeviceTensor, with_device, wrap
+from .tensor import DeviceTensor, StagedTensor, with_device, wrap
 
 _MAX_ENTRIES = 50_000
 # Without no_grad, an evaluation looks like one endless forward pass, so a queue of this length is sent at the next call
@@ -65,6 +66,8 @@ class Dispatcher:
         self.step = executor.step
         self.has_tensors = False
         """Whether the script may have a WrapperTensor."""
+        self.names_gpu = False
+        """Whether the script has put anything on the GPU, after which the CPU's tensors stay on the client."""
         self.is_generating = False
         """Whether the calls belong to a step of generate, which the device repeats with its own random numbers."""
         self.process: int | None = os.getpid()
@@ -81,6 +84,7 @@ class Dispatcher:
         self._signatures = SignatureCache(DeviceSignature)
         # This has the device's copy of each host tensor that the queue reads, by the host tensor's ID.
         self._copies: dict[int, tuple[torch.Tensor, DeviceTensor]] = {}
+        self._residents = Residents(functools.partial(self.move, device=CPU))
 
         # Each queued call keeps its source line for error messages, but walking the stack takes as long as the rest of
         # the call. _path is a hash of the calls since the queue was last sent, and a call gets the line that was found
@@ -99,6 +103,7 @@ class Dispatcher:
             executor.take_over(self._executor)
         self._executor = executor
         self._copies.clear()
+        self._residents.clear()
         self.step = executor.step
         self.process = os.getpid()
 
@@ -119,13 +124,37 @@ class Dispatcher:
             return handler(op, args, kwargs)
 
     def dispatch_staged(self, op: Any, types: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        self.has_tensors = True
+        self.has_tensors = self.names_gpu = True
         with torch._C.DisableTorchFunction():
             if schema_of(op).is_random:
                 device = named(kwargs.get("device") or GPU)
                 with self._lock:
                     return run_staged(functools.partial(self.draw, device=device), op, args, kwargs)
-            return run_staged(self.dispatch if DeviceTensor in types else _run, op, args, kwargs)
+            is_large = multiply_adds(op, args) >= MIN_MESH_WORK
+            if DeviceTensor not in types and not is_large:
+                return run_staged(self._run_here, op, args, kwargs)
+            with self._lock:
+                for x in args:
+                    if type(x) is StagedTensor:
+                        self._residents.admit(x._elements)
+                return run_staged(self._send_product if is_large else self.dispatch, op, args, kwargs)
+
+    def _run_here(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        result = op(*args, **kwargs)
+        self._statistics.client_work += multiply_adds(op, args)
+        return result
+
+    def _send_product(self, op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Queues a large product of staged tensors, even if it has no operand that a graph has used."""
+        hosts = [x for x in tensors_in(args) if not isinstance(x, DeviceTensor)]
+        if not self.has_mesh or not all(map(can_move, hosts)):
+            is_on_client = len(hosts) == len(list(tensors_in(args)))
+            return (self._run_here if is_on_client else self.dispatch)(op, args, kwargs)
+        operands = self._copied(args)
+        first = next(tensors_in(operands))._value.buffer  # type: ignore[attr-defined]
+        if not first.is_used:
+            self._note_first_use(first)
+        return self.dispatch(op, operands, kwargs)
 
     def read(self, tensor: DeviceTensor) -> torch.Tensor:
         buffer = tensor._value.buffer
@@ -488,6 +517,7 @@ class Dispatcher:
             results = [None if x is None else self._new(x, next(self._ids), device) for x in signature.created]
             created = [result._value for result in results if result is not None]
             returned = signature.nest(results, tensors)
+        self._statistics.mesh_work += multiply_adds(signature.op, args)
         entries = self._executor.entries
         entries.append(Entry(signature, operands, created, scalars, seed, location))
         if len(entries) >= _MAX_ENTRIES:
@@ -560,6 +590,9 @@ class Dispatcher:
     def copy_of(self, tensor: torch.Tensor) -> DeviceTensor:
         """Returns a device tensor with a host tensor's present elements, which the script may change later."""
         elements = tensor.detach()
+        resident = self._residents.copy_of(elements)
+        if resident is not None:
+            return self._arranged(*resident)
         for axis, stride in enumerate(tensor.stride()):
             if stride == 0 and tensor.shape[axis] > 1:
                 elements = elements.narrow(axis, 0, 1)
@@ -576,6 +609,13 @@ class Dispatcher:
             return copy
         expanded: DeviceTensor = self.call(aten.expand.default, (copy, list(tensor.shape)), {})
         return expanded
+
+    def _arranged(self, tensor: DeviceTensor, shape: list[int], axes: list[int]) -> DeviceTensor:
+        if list(tensor.shape) != shape:
+            tensor = self.call(aten.view.default, (tensor, shape), {})
+        if axes != sorted(axes):
+            tensor = self.call(aten.permute.default, (tensor, axes), {})
+        return tensor
 
     def run_on_client(
         self,
@@ -596,6 +636,7 @@ class Dispatcher:
             before = [_place(hosts[id(x)]) for x in written]
             host_args, host_kwargs = pytree.tree_map_only(DeviceTensor, lambda x: hosts[id(x)], (list(args), kwargs))
             result = call_drawing_from(generator, op, host_args, host_kwargs)
+            self._statistics.client_work += multiply_adds(op, host_args)
 
             for tensor, place in zip(written, before):
                 self._store(tensor, hosts[id(tensor)], place)
@@ -646,10 +687,6 @@ def can_move(tensor: torch.Tensor) -> bool:
 
 
 _is_storable = functools.cache(is_storable)
-
-
-def _run(op: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-    return op(*args, **kwargs)
 
 
 def _as_dense(tensor: torch.Tensor) -> torch.Tensor | None:

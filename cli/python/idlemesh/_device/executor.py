@@ -10,7 +10,7 @@ import torch
 
 from .._base.errors import Error, InvalidInput, JobFailed
 from .._base.interrupts import deferring_interrupt
-from .._base.source import describe, here
+from .._base.source import here
 from .._base.tree import Array, to_numpy
 from .._capture.fused_optimizers import ADAMW_STEP
 from .._format.contract import COMMAND_READ
@@ -20,7 +20,7 @@ from .._remote.request import Command, Request
 from .buffers import Buffer, Entry, Weight, Zeros
 from .checks import Checks
 from .checksums import Checksum
-from .damage import Damage, Origin
+from .damage import Damage, Origin, error_of
 from .eager import evaluate, laid_out, pending_elements
 from .graphs import Compiled, Graphs, Refused
 from .loops import Loops
@@ -52,6 +52,11 @@ def _bytes(buffer: Buffer) -> int:
     return _elements(buffer) * buffer.layout.dtype.itemsize
 
 
+def _stored_bytes(buffer: Buffer) -> int:
+    """Returns a buffer's size on the device, which stores all floats as float32."""
+    return _elements(buffer) * torch.float32.itemsize if buffer.layout.dtype.is_floating_point else _bytes(buffer)
+
+
 def _operands(entries: Iterable[Entry]) -> set[Buffer]:
     return {value.buffer for entry in entries for value in entry.operands}
 
@@ -79,9 +84,9 @@ class Executor:
     """
 
     def __init__(self, outbox: Outbox, graphs: Graphs, statistics: Statistics, recovers: bool = False) -> None:
-        """recovers says that the link can be used after an error, and that it calls repair after a failed run."""
-        self.after_failure: Callable[[], None] = lambda: None
-        """A function that is called before the script is told of a failure that has spoiled some tensors."""
+        """recovers says that the link can be used after any error. Other links may call repair too."""
+        self.after_failure: Callable[[set[Entry]], None] = lambda _: None
+        """A function that gets the calls which a failure has left out, before the script is told of it."""
         self.recovers = recovers
         self._damage = Damage()
         self._link_error: BaseException | None = None
@@ -89,6 +94,7 @@ class Executor:
         self.step = Step()
         self.checks = Checks()
         self._outbox = outbox
+        outbox.repair = self._repair_unsent
         self._graphs = graphs
         self._statistics = statistics
         self._stored: dict[int, Buffer] = {}  # The service holds these buffers, by their IDs.
@@ -105,6 +111,11 @@ class Executor:
 
     def is_stored(self, buffer: Buffer) -> bool:
         return buffer.id in self._stored
+
+    def live_bytes(self, others: Iterable[Buffer]) -> int:
+        """Returns the size of some buffers, and of the stored or queued ones that the script can still reach."""
+        buffers = {*others, *self._stored.values(), *changed_buffers(self.entries)}
+        return sum(_stored_bytes(x) for x in buffers if x.owner() is not None and x.failure is None)
 
     def end_step(self) -> None:
         """Ends a graph after the optimizer's step, so that steps with and without logging after them share one graph.
@@ -473,9 +484,7 @@ class Executor:
     def _add_run(self, segment: Segment, compiled: Compiled, ids: Sequence[int], targets: Sequence[Buffer]) -> None:
         """Adds a run that stores its results under some IDs, which are those of the targets unless it is a preview."""
         inputs = [self._bind(segment.inputs[position]) for position in compiled.graph.inputs]
-        origin = None
-        if self.recovers:
-            origin = Origin(segment, targets, {x: x.upload for x in targets if x.upload is not None})
+        origin = Origin(segment, targets, {x: x.upload for x in targets if x.upload is not None})
         self._append_run(self._outbox.request, compiled, inputs, ids, origin)
 
     def _append_run(
@@ -505,6 +514,10 @@ class Executor:
                 request.commands.append(command)
         return request.commands
 
+    def _repair_unsent(self, request: Request) -> None:
+        if self._damage.failure is not None:
+            request.commands = self.repair(None, request.commands)
+
     def _is_sound(self, id: int) -> bool:
         return id not in self._stored or self._stored[id].failure is None
 
@@ -516,8 +529,10 @@ class Executor:
         failed: list[Entry] = []
         if failure is not None:
             location = self._graphs.location_of(failure.graph, failure.node)
-            error = JobFailed(failure.reason + describe(location))
-            failed = [x for x in segment.entries if x.signature.may_fail and x.location == location] or segment.entries
+            error = error_of(failure, location)
+            suspects = (x for x in segment.entries if x.signature.may_fail or failure.is_out_of_memory)
+            failed = [x for x in suspects if x.location == location] or segment.entries
+            self.is_refused = True  # A replay would not raise this failure.
         if targets is not segment.outputs:  # The state of a repetition is its own, and is useless after a gap.
             self._damage.spoil(targets, error or JobFailed("an earlier operation has failed"))
             return
@@ -579,7 +594,7 @@ class Executor:
                     self._send_queue()
             except RunFailed as e:
                 self.is_refused = True
-                self._failure = JobFailed(e.reason + describe(self._graphs.location_of(e.graph, e.node)))
+                self._failure = error_of(e, self._graphs.location_of(e.graph, e.node))
                 raise self._failure from None
             except BaseException as e:
                 if not self.recovers or e is not self._link_error:
@@ -591,7 +606,8 @@ class Executor:
             failure = self._damage.take_failure()
             if failure is not None:
                 self.checks.clear()
-                self.after_failure()
+                self.after_failure(self._damage.left_out)
+                self._damage.left_out.clear()
                 raise failure.with_traceback(None)
 
 

@@ -18,7 +18,7 @@ from .dispatcher import Dispatcher, can_move
 from .generators import GPU_GENERATOR
 from .memory import note_array
 from .moves import Moves
-from .names import GPU, named
+from .names import CPU, GPU, named
 from .placement import Placement
 from .scalar_arguments import without_reads
 from .tensor import DeviceTensor, StagedTensor, WrapperTensor, device_of, elements_of, is_on_mesh, on_host, with_device
@@ -29,6 +29,8 @@ _IN_PLACE_OPERATORS = ("add", "sub", "mul", "truediv", "div", "floordiv", "mod",
 _NOT_WRITING = ("requires_grad_", "share_memory_", "detach_", "set_", "rename_")
 _FILL_VALUES: dict[Any, int | None] = {torch.empty: 0, torch.zeros: 0, torch.ones: 1, torch.full: None}
 _DROPOUTS = (F.dropout, F.dropout1d, F.dropout2d, F.dropout3d, F.alpha_dropout, F.feature_alpha_dropout)
+# Each of these functions pools over this many axes.
+_FRACTIONAL_POOLS = {getattr(F, f"fractional_max_pool{n}d{x}"): n for n in (2, 3) for x in ("", "_with_indices")}
 _COMPARISONS = [form.format(name) for name in ("eq", "ne", "lt", "le", "gt", "ge") for form in ("{}", "__{}__")]
 # Tensor.backward calls the other function, which older versions do not hand to a mode.
 _REACHES_MODE = "handle_torch_function" in torch.autograd.backward.__code__.co_names
@@ -80,6 +82,7 @@ class Functions(TorchFunctionMode):
         self._handlers: dict[Any, _Handler] = {getattr(Tensor, name): self._write for name in writers}
         self._handlers |= self._moves.handlers
         self._handlers |= dict.fromkeys(_DROPOUTS, self._dropout)
+        self._handlers |= dict.fromkeys(_FRACTIONAL_POOLS, self._fractional_pool)
         self._handlers |= dict.fromkeys(_FILL_VALUES, self._create)
         self._handlers |= {getattr(Tensor, name): self._compare for name in _COMPARISONS}
         self._handlers |= dict.fromkeys(TRANSPARENT, self._within_mode)
@@ -94,6 +97,8 @@ class Functions(TorchFunctionMode):
             Tensor.share_memory_: self._share_memory,
             Tensor.bernoulli_: self._write_mask,
             F.scaled_dot_product_attention: self._any_attention,
+            torch.histc: _histogram,
+            Tensor.histc: _histogram,
             torch.tensor_split: self._with_host_indices,
             Tensor.tensor_split: self._with_host_indices,
         }
@@ -179,7 +184,8 @@ class Functions(TorchFunctionMode):
 
     def _write(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Handles a method in place. A host tensor that is about to get the device's results moves there first."""
-        if type(args[0]) is not DeviceTensor and _has_device_tensor(args[1:], *kwargs.values()):
+        gets_results = type(args[0]) is not DeviceTensor and _has_device_tensor(args[1:], *kwargs.values())
+        if gets_results and self._placement.belongs_on_mesh(args[0]):
             self._placement.promote(args[0])
         return func(*args, **kwargs)
 
@@ -193,6 +199,15 @@ class Functions(TorchFunctionMode):
         """Uploads a staged input of dropout, which would otherwise have to wait for its mask."""
         if kwargs.get("training") and kwargs.get("p") and not kwargs.get("inplace"):
             return func(self._uploaded(args[0]), *args[1:], **kwargs)
+        return func(*args, **kwargs)
+
+    def _fractional_pool(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Draws the regions from the generator of the input's device, which the function itself cannot name."""
+        x, axes = args[0], _FRACTIONAL_POOLS[func]
+        if kwargs.get("_random_samples") is None and x.dim() > axes:
+            shape = len(x) if x.dim() > axes + 1 else 1, x.shape[-axes - 1], axes
+            samples = self._moves.call(torch.rand, shape, {"dtype": x.dtype, "device": device_of(x)})
+            kwargs = {**kwargs, "_random_samples": samples}
         return func(*args, **kwargs)
 
     def _uploaded(self, tensor: Tensor) -> Tensor:
@@ -253,6 +268,17 @@ def _share(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
     if not isinstance(args[0], WrapperTensor):
         note_array(args[0], array)
     return array
+
+
+def _histogram(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    """Lets histc count the GPU's integers, as a mixture of experts does. Only CUDA has a kernel for them."""
+    if not args or args[0].is_floating_point() or device_of(args[0]) is CPU or kwargs.get("out") is not None:
+        return func(*args, **kwargs)
+    x, *rest = args
+    options = dict(zip(("bins", "min", "max"), rest)) | kwargs
+    bound = max(abs(options.get("min", 0)), abs(options.get("max", 0)))
+    is_exact = 0 < bound < LARGEST_EXACT_INTEGER and x.numel() <= LARGEST_EXACT_INTEGER
+    return func(x.float() if is_exact else x.double(), *rest, **kwargs).to(x.dtype)
 
 
 def _on_device(replacement: Callable[..., Any]) -> _Handler:

@@ -6,13 +6,17 @@ from typing import Self
 
 import torch
 
-from .names import GPU
+from .names import CUDA, GPU, is_translating
 
 _SALT = 0x5EED5EED  # One seed must not give both devices the same numbers.
 
 
 class GpuGenerator(torch.Generator):
     """Stands for a generator of CUDA."""
+
+    @property
+    def device(self) -> torch.device:  # type: ignore[override]
+        return CUDA if is_translating() else GPU
 
     def manual_seed(self, seed: int) -> Self:
         super().manual_seed(seed ^ _SALT)

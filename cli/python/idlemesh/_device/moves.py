@@ -1,13 +1,11 @@
 """Handles the functions that name a device. It translates the name, and leaves it to PyTorch whether they copy."""
 
-import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import torch
 from torch import Tensor
 
-from .._base.source import is_users
 from .._ops.aten import tensors_in
 from . import hosts
 from .arrays import noting_source
@@ -36,7 +34,10 @@ class Moves:
             Tensor.new_tensor: self._new,
             Tensor.data.__set__: lambda _, args, __: assign_data(*args),  # type: ignore[attr-defined]
             Tensor.grad.__set__: _set_gradient,  # type: ignore[union-attr]
-            Tensor.device.__get__: _device,
+            Tensor.device.__get__: _answering(CUDA),
+            Tensor.is_cuda.__get__: _answering(True),  # type: ignore[attr-defined]
+            Tensor.is_cpu.__get__: _answering(False),  # type: ignore[attr-defined]
+            Tensor.get_device: _answering(0),
             torch.device: lambda func, args, kwargs: func(*args, **kwargs),
             **dict.fromkeys(_RECURRENT, self._recurrent),
         }
@@ -143,9 +144,10 @@ def _set_gradient(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Non
         func(tensor, gradient)
 
 
-def _device(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-    """Reports the GPU for an ordinary tensor that is there."""
-    if device_of(args[0]) is CPU:
-        return func(*args)
-    beyond_mode = 2
-    return CUDA if is_users(sys._getframe(beyond_mode).f_code.co_filename) else GPU
+def _answering(answer: Any) -> _Handler:
+    """Returns a handler that reports the GPU for an ordinary tensor that is there. A tracer keeps all on the CPU."""
+
+    def handler(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        return func(*args) if device_of(args[0]) is CPU or hosts.is_tracing() else answer
+
+    return handler

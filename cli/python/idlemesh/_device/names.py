@@ -1,17 +1,14 @@
 """The two devices that a script can name. The name decides what a move copies, and not where the elements are.
 
-To PyTorch and to libraries, the GPU is `cpu:0`. That is another device than `cpu`, so PyTorch's own rules decide when a
-move copies and where its gradient goes. It has the CPU's type, so nothing loads a driver or selects a kernel that only
-CUDA has. The user's own files see it as `cuda:0`.
+To PyTorch's kernels, the GPU is `cpu:0`. That is another device than `cpu`, so PyTorch's own rules decide when a move
+copies and where its gradient goes. It has the CPU's type, so nothing loads a driver or selects a kernel that only CUDA
+has. Python code sees it as `cuda:0`, and the session's TorchFunctionMode translates that name.
 """
 
 import functools
-import sys
 from typing import Any
 
 import torch
-
-from .._base.source import is_users
 
 CPU = torch.device("cpu")
 GPU = torch.device("cpu", 0)
@@ -47,9 +44,12 @@ def _parse(name: str) -> torch.device | None:
     return GPU
 
 
-def is_asked_by_user() -> bool:
-    """Reports whether the function that calls this one was called from the user's own files."""
-    return is_users(sys._getframe(2).f_code.co_filename)
+is_translating = torch._C._is_torch_function_mode_enabled
+"""Reports whether the name cuda would be translated if the caller passed it to PyTorch.
+
+PyTorch suspends the mode within each of its own functions. A tensor must report `cpu:0` there, because such a function
+may create another tensor on that device.
+"""
 
 
 def note_device(storage: torch.UntypedStorage, device: torch.device) -> None:

@@ -7,9 +7,11 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from .._base.errors import NoProvider
 from .._base.tree import Array
 from .._client.jobs import Quote
 from .._remote.link import Link
+from .._remote.replies import lacks_memory
 from .._remote.request import Request
 from .checksums import Checksum
 
@@ -25,6 +27,8 @@ class Outbox:
         self.is_dry_run = is_dry_run
         self.on_quote: Callable[[Quote], None] | None = None
         """A function that is called once, with the quote of the first step."""
+        self.repair: Callable[[Request], None] = lambda _: None
+        """A function that gets each request that was held back behind another, whose failure may affect it."""
         self._link = link
         self._write_weights = write_weights
         self._directory: tempfile.TemporaryDirectory[str] | None = None
@@ -71,8 +75,13 @@ class Outbox:
     def _quote(self) -> None:
         on_quote, self.on_quote = self.on_quote, None
         requests, self._unquoted = self._unquoted, []
-        if on_quote is not None:
+        if on_quote is None:
+            return
+        try:
             on_quote(self._link.quote(requests))
+        except NoProvider as refusal:  # The link turns a lack of memory into the failure of a run when it gets that.
+            if self.is_dry_run or not lacks_memory(refusal):
+                raise
 
     def _send_all(self) -> dict[int, Array]:
         if self.is_dry_run:
@@ -81,4 +90,6 @@ class Outbox:
         while self._unsent:
             request, checksum = self._unsent.pop(0)
             values = self._link.send(request, checksum)
+            if self._unsent:
+                self.repair(self._unsent[0][0])
         return values

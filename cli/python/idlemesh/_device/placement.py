@@ -50,11 +50,15 @@ class Placement:
             buffers = [x for module in modules for x in module._buffers.values() if x is not None]
             self.move_tensors([*parameters, *buffers])
 
+    def belongs_on_mesh(self, tensor: torch.Tensor) -> bool:
+        """Reports whether a tensor is the GPU's, or else whether the script leaves the choice of the device to us."""
+        return not self._dispatcher.names_gpu or device_of(tensor) is GPU
+
     def move_tensors(self, tensors: Iterable[torch.Tensor]) -> None:
         """Moves the tensors that can move, and the other views of their memory, such as those in a state_dict."""
         with self._dispatcher.outside_script():
             unique = {id(x): x for x in tensors}.values()
-            movable = list(filter(_is_movable, unique))
+            movable = [x for x in unique if _is_movable(x) and self.belongs_on_mesh(x)]
             self._collector.has_new_model |= bool(movable)
             views = self._views_of(movable)
             for tensor in movable:
@@ -69,6 +73,7 @@ class Placement:
 
         The weights of a memory-mapped checkpoint then stay in their file, and those on the mesh stay there.
         """
+        self._dispatcher.names_gpu |= device is GPU
         with self._dispatcher.outside_script():
             others = [x for x in parameters if device_of(x) is not device]
             on_host = [x for x in others if device is GPU and _is_movable(x)]

@@ -22,8 +22,9 @@ from .._client.jobs import Quote
 from .._format.precision import Precision
 from .._ops.encoder import PADDING
 from .._remote.link import Link
-from .._remote.recovery import RecoveringLink
+from .._remote.recovery import RecoveringLink, RepairingLink
 from . import arrays, comparison, hosts, loading
+from .buffers import Entry
 from .collector import Collector
 from .dispatcher import Dispatcher
 from .draws import Draws
@@ -31,12 +32,13 @@ from .executor import Executor
 from .functions import Functions
 from .generators import seed_gpu_from_cpu
 from .graphs import Graphs
-from .names import CPU, GPU, named
+from .names import CPU, GPU, is_translating, named
 from .operators import Operators
 from .outbox import Outbox
 from .placement import Placement
 from .repetitions import Repeater
 from .statistics import Statistics
+from .step_counts import StepCounts
 from .tensor import DeviceTensor, WrapperTensor, device_of
 from .weights import write_weights
 
@@ -55,6 +57,7 @@ class Session:
         self._compares = compare
         self._is_dry_run = dry_run
         self._optimizers: weakref.WeakSet[torch.optim.Optimizer] = weakref.WeakSet()
+        self._step_counts = StepCounts()
         self._connect(link)
         self._collector = Collector()
         self._dispatcher = Dispatcher(self._executor, self.statistics, self._collector)
@@ -68,9 +71,14 @@ class Session:
         graphs = Graphs(comparison.compare if self._compares else lambda *_: None)
         self._outbox = Outbox(link, self._write_weights, self._is_dry_run)
         self._executor = Executor(self._outbox, graphs, self.statistics, recovers=isinstance(link, RecoveringLink))
-        self._executor.after_failure = lambda: self._placement.drop_spoiled(self._optimizers)
-        if isinstance(link, RecoveringLink):
+        self._executor.after_failure = self._after_failure
+        if isinstance(link, RepairingLink):
             link.repair = self._executor.repair
+
+    def _after_failure(self, left_out: set[Entry]) -> None:
+        with self._dispatcher.outside_script():
+            self._step_counts.take_back(left_out)
+        self._placement.drop_spoiled(self._optimizers)
 
     def take_over(self, link: Link) -> None:
         """Gives a child process a device of its own."""
@@ -94,6 +102,13 @@ class Session:
         if self.has_mesh and not self._is_dry_run:
             self._dispatcher.finish()
 
+    def allocated_bytes(self) -> int:
+        """Returns the memory that the script's present tensors take on the mesh, once the queue has run."""
+        with self._dispatcher.outside_script():
+            modules = list(self._placement.modules.values())
+            weights = (x for module in modules for x in (*module._parameters.values(), *module._buffers.values()))
+            return self._executor.live_bytes(x._value.buffer for x in weights if isinstance(x, DeviceTensor))
+
     @property
     def on_quote(self) -> Callable[[Quote], None] | None:
         """A function that gets the quote of the first optimizer step, or of the first work if that is an evaluation."""
@@ -115,6 +130,7 @@ class Session:
         self._undo.callback(functions.close)
         patch = functools.partial(wrap, undo=self._undo)
         patch(threading.Thread, "_bootstrap_inner", functions.run_within)
+        patch(torch._C._autograd, "_push_saved_tensors_default_hooks", functools.partial(_with_hooks_within, functions))
         patch(torch.utils.data.DataLoader, "__iter__", self._iterate)
         for module, name in hosts.exporters():
             patch(module, name, self._export)
@@ -127,6 +143,7 @@ class Session:
         patch(torch.nn.Module, "cuda", self._move_module_to_gpu)
         patch(torch.nn.Module, "cpu", functools.partial(self._move_module_to, CPU))
         patch(torch.nn.Module, "share_memory", self._share_module)
+        patch(torch.backends.cudnn, "is_acceptable", lambda *_: False)  # A recurrent layer would hand it its weights.
         arrays.note_sources(self._undo)
         patch(torch.utils._device.DeviceContext, "__torch_function__", functools.partial(_with_default, functions))
         loading.keep_devices(self._undo)
@@ -261,6 +278,7 @@ class Session:
 
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if any(isinstance(x, DeviceTensor) for group in optimizer.param_groups for x in group["params"]):
+            self._step_counts.note(optimizer, self._executor.entries)
             self._dispatcher.end_step()
 
 
@@ -271,6 +289,11 @@ def _with_default(
     if func in torch.utils._device._device_constructors() and (kwargs or {}).get("device") is None:
         return functions.__torch_function__(func, types, args, {**(kwargs or {}), "device": context.device})
     return handle(context, func, types, args, kwargs)
+
+
+def _with_hooks_within(functions: Functions, push: Any, pack: Any, unpack: Any) -> None:
+    """Lets a hook for saved tensors see the named devices, although it runs within a function of PyTorch."""
+    push(lambda x: pack(x) if is_translating() else functions.run_within(pack, x), unpack)
 
 
 def _enter_without_gradients(_: Any, mode: Any) -> None:

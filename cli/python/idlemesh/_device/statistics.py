@@ -12,6 +12,12 @@ class Statistics:
     backward_passes: int = 0
     evaluation_calls: int = 0
     """The outermost calls of a model without gradients."""
+    step_peak_bytes: int = 0
+    """The device memory that the first step needs according to its quote."""
+    mesh_work: int = 0
+    """The multiply-adds of the products and convolutions that were queued."""
+    client_work: int = 0
+    """The multiply-adds of those on the GPU or the mesh that have run on the client instead."""
     graphs: int = 0
     compile_seconds: float = 0
     """The time of lowering the graphs and of comparing them with eager PyTorch."""

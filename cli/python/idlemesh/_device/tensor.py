@@ -14,11 +14,11 @@ import torch
 from torch.multiprocessing.reductions import reduce_tensor
 
 from .._base.errors import Error
-from .._base.source import here, is_users
+from .._base.source import here, library_of
 from .._base.tree import Array
 from .buffers import Owner, Value
 from .memory import note_array
-from .names import CPU, CUDA, GPU, is_asked_by_user, note_device, noted_device
+from .names import CPU, CUDA, GPU, is_translating, note_device, noted_device
 
 # A DeviceTensor reports its device with these objects. Their identity shows that zeros(n, device=x.device) is likely to
 # meet tensors on the mesh.
@@ -30,6 +30,8 @@ SAVED_ON_GPU = "_saved_on_gpu"
 _END_OF_ELEMENTS = re.compile(r"tensor\((?:\[.*\]|[^,)]*)", re.DOTALL)
 _FIELDS = ("_value", "_owner", "_elements")
 _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
+# These libraries compare the storages of all weights, in order to find the tied ones.
+_STORAGE_READERS = ("accelerate", "diffusers", "huggingface_hub", "peft", "safetensors", "torch", "transformers")
 
 _make = torch.Tensor._make_wrapper_subclass
 _set_data = torch.Tensor.data.__set__  # type: ignore[attr-defined]
@@ -81,11 +83,11 @@ class WrapperTensor(torch.Tensor):
 
     @property
     def is_cuda(self) -> bool:  # type: ignore[override]
-        return device_of(self) is GPU and is_asked_by_user()
+        return device_of(self) is GPU
 
     @property
     def is_cpu(self) -> bool:  # type: ignore[override]
-        return device_of(self) is CPU or not is_asked_by_user()
+        return device_of(self) is CPU
 
     def get_device(self) -> int:
         return 0 if device_of(self) is GPU else -1
@@ -109,15 +111,17 @@ class WrapperTensor(torch.Tensor):
         return self._read().data_ptr()
 
     def untyped_storage(self) -> torch.UntypedStorage:
-        """Lends the memory to the user's code. Libraries only read it, and a loan would double a model's memory."""
+        """Lends the memory, unless the caller is known only to read it, since a loan doubles a model's memory."""
         location = here()
-        is_for_user = len(location) == 1 and is_users(location[0][0])
-        return (self._lend() if is_for_user else self._read()).untyped_storage()
+        only_reads = not location or library_of(location[-1][0]) in _STORAGE_READERS
+        return (self._read() if only_reads else self._lend()).untyped_storage()
 
     def as_subclass(self, cls: Any) -> Any:
         if cls is torch.Tensor:
             return self.view_as(self)
-        return _Lend.apply(self).as_subclass(cls)
+        lent = _Lend.apply(self)
+        note_device(lent.untyped_storage(), device_of(self))
+        return lent.as_subclass(cls)
 
     def apply_(self, function: Any) -> torch.Tensor:
         return self.copy_(self.to_host().apply_(function))
@@ -222,7 +226,7 @@ class DeviceTensor(WrapperTensor):
     def device(self) -> torch.device:  # type: ignore[override]
         if self._value.buffer.device is CPU:
             return _MESH_CPU
-        return _MESH_CUDA if is_asked_by_user() else _MESH_GPU
+        return _MESH_CUDA if is_translating() else _MESH_GPU
 
     def _read(self) -> torch.Tensor:
         return self.backend.read(self)
@@ -276,7 +280,7 @@ class StagedTensor(WrapperTensor):
 
     @property
     def device(self) -> torch.device:  # type: ignore[override]
-        return CUDA if is_asked_by_user() else GPU
+        return CUDA if is_translating() else GPU
 
     def _read(self) -> torch.Tensor:
         with torch._C.DisableTorchFunction(), torch._C._DisableFuncTorch():
@@ -336,7 +340,8 @@ def with_device(fresh: Any, device: torch.device) -> Any:
 
 def _is_strided(tensor: torch.Tensor) -> bool:
     with torch._C.DisableTorchFunction():
-        return tensor.layout is torch.strided and tensor.is_cpu and not tensor.is_nested and not tensor.is_quantized
+        is_dense = tensor.layout is torch.strided and not tensor.is_nested and not tensor.is_quantized
+        return is_dense and tensor.device.type == "cpu"
 
 
 def device_of(tensor: torch.Tensor) -> torch.device:

@@ -138,6 +138,10 @@ class Attachment:
 
     def _describe_device(self) -> str:
         text = ""
+        on_mesh, on_client = sum(x.mesh_work for x in self._sessions), sum(x.client_work for x in self._sessions)
+        if on_mesh + on_client:
+            share = round(100 * on_mesh / (on_mesh + on_client))
+            text += f"\n{share} % of the arithmetic in the device's matrix products and convolutions ran on the mesh"
         if self.options.get("profile") and not self._usage.running:
             text += timing.describe_kernels(self.jobs[-1])
         step = self._first_step

@@ -25,7 +25,7 @@ def _require_one_rank(count: int, advice: str) -> None:
 
 
 def patch_process_groups(module: Any) -> None:
-    """Patches torch.distributed. Its groups get the backend Gloo, since this process has no CUDA device."""
+    """Patches torch.distributed. Its groups get the backend Gloo, since NCCL needs a local GPU."""
 
     def initialize(original: Callable[..., None], /, *args: Any, **kwargs: Any) -> None:
         size = inspect.signature(original).bind(*args, **kwargs).arguments.get("world_size", -1)
@@ -34,11 +34,23 @@ def patch_process_groups(module: Any) -> None:
 
     if not module.is_available():
         return
+    module.is_nccl_available = lambda: False
     wrap(module, "init_process_group", initialize)
     wrap(module, "new_group", overriding(backend="gloo", device_id=None))
     wrap(module, "barrier", overriding(device_ids=None))
     for name in _IDENTITIES:
         wrap(module, name, functools.partial(_on_nothing, module))
+    for name in ("all_gather_into_tensor", "all_gather_single"):
+        if hasattr(module, name):
+            wrap(module, name, _gather)
+
+
+def _gather(gather: Callable[..., Any], /, output_tensor: Any, input_tensor: Any, *args: Any, **kwargs: Any) -> Any:
+    """Copies the only rank's tensor. Like NCCL, and unlike Gloo, it accepts an output of any shape."""
+    import torch
+
+    output_tensor.detach().copy_(input_tensor.detach().reshape(output_tensor.shape))
+    return gather(torch.zeros(1, device="cpu"), torch.zeros(1, device="cpu"), *args, **kwargs)
 
 
 def _on_nothing(module: Any, collective: Callable[..., Any], /, tensor: Any, *args: Any, **kwargs: Any) -> Any:

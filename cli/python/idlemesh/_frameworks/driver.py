@@ -18,10 +18,11 @@ from .._client.jobs import Quote
 from .._remote import history
 from .._remote.budget import DEFAULT_TOTAL
 from .._remote.link import Link, Usage
-from .._remote.recovery import RecoveringLink
+from .._remote.recovery import RecoveringLink, ScriptLink
 from .attachment import Attachment, how_to_continue
 from .command import Command
 from .generation import GENERATION, patch_generation
+from .library_devices import MODELING_UTILS, keep_layers
 
 if TYPE_CHECKING:
     from .._device.session import Session
@@ -62,7 +63,7 @@ class Driver:
         budget = None if self._command is None else self._command.budget
         if self._is_interactive and budget is not None:
             return RecoveringLink(attachment.options, attachment.precision, attachment._usage, budget)
-        return Link(attachment.options, attachment.precision, self._resume, attachment._usage, budget)
+        return ScriptLink(attachment.options, attachment.precision, self._resume, attachment._usage, budget)
 
     def change_options(self, options: Mapping[str, Any]) -> None:
         """Gives a notebook other options. A raised budget reaches its job, and any other change needs a new one."""
@@ -147,9 +148,10 @@ class Driver:
         session.open(self.is_child and self._command is None)
         self._session = session
         attachment._sessions.append(session.statistics)
-        local_gpu.emulate(session.synchronize, self._undo)
+        local_gpu.emulate(session, self._undo)
         if not attachment.is_script and GENERATION in sys.modules:  # The launcher patches it at its import.
             patch_generation(self.session, sys.modules[GENERATION], self._undo)
+            keep_layers(sys.modules.get(MODELING_UTILS), self._undo)
 
     def session(self) -> "Session | None":
         return self._session
@@ -244,6 +246,7 @@ class Driver:
         attachment = self.attachment
         is_training = attachment._sessions[-1].backward_passes > 0
         attachment._first_step = quote if is_training else None
+        attachment._sessions[-1].step_peak_bytes = quote.device_memory or 0
         steps = self._steps_left() if is_training and self._steps_left is not None else None
         if steps is not None:
             quote = replace(quote.scaled(steps), timeout=None)

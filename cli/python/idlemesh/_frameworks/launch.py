@@ -30,7 +30,7 @@ from .driver import Driver, end_dry_run_of_parent
 from .patches import patches_of_libraries
 
 _INTERRUPTED = 130
-_NOTHING_COMPUTED = "the script has computed nothing on the mesh; only a torch.nn.Module or an optimizer moves there"
+_NOTHING_COMPUTED = "the script has computed nothing on the mesh, which gets models and large products on the GPU"
 _SUMMARY = (
     *("id", "jobs", "training_batches", "evaluation_batches", "spent"),
     *("waits", "idle_seconds", "graphs", "seconds"),

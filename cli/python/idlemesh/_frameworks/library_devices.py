@@ -1,36 +1,65 @@
-"""Gives the GPU to the libraries that would have chosen it, had they seen it, and shows their choice as CUDA's."""
+"""Keeps libraries from using what only a local GPU has, although they see the script's GPU."""
 
+import functools
 import inspect
 import os
+import re
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 
-from .._base.patching import overriding, wrap
-from .._base.source import is_users
+from .._base.patching import assign, overriding, wrap
+
+IMPORT_UTILS = "transformers.utils.import_utils"
+MODELING_UTILS = "transformers.modeling_utils"
+
+# With these functions, transformers chooses between its own layers and the kernels of Triton or of a CUDA extension.
+_KERNEL_CHECKS = re.compile(r"is_(triton|flash_attn_\d|flash_linear_attention|mamba_(2_)?ssm|causal_conv1d)_available")
+_DEVICE_CHECKS = re.compile(r"is_.*(cuda|gpu|bf16|tf32).*")
 
 
-def gpu() -> Any:
-    """Returns the GPU as libraries know it. The launcher must not import PyTorch before the script does."""
-    from .._device.names import GPU
+def hide_kernels(module: Any) -> None:
+    """Changes the checks also in the modules that a notebook has imported already."""
+    is_available = functools.cache(lambda *_, **__: False)
+    names = list(filter(_KERNEL_CHECKS.fullmatch, vars(module)))
+    for user in [x for name, x in list(sys.modules.items()) if x and name.partition(".")[0] == "transformers"]:
+        vars(user).update({name: is_available for name in names if name in vars(user)})
 
-    return GPU
+
+def keep_layers(module: Any, undo: ExitStack | None = None) -> None:
+    """Keeps transformers from replacing the layers of a model on the GPU by CUDA kernels that it would download."""
+    if hasattr(module, "kernelize"):
+        assign(module, "kernelize", lambda *_, **__: None, undo)
 
 
-def show_device(kind: Any, choose: Callable[[Any, Any], Any] = lambda _, device: device) -> None:
-    """Makes a class's property device report the GPU to the user's files as its tensors do.
+def patch_hub_kernels(module: Any) -> None:
+    module.lazy_load_kernel = lambda *_, **__: None
+    devices = getattr(module, "_PACKAGE_SUPPORTED_DEVICES", {})
+    devices.update(dict.fromkeys(devices, ()))
 
-    The function choose gets an instance and the device that the original property reports, and returns the device.
-    """
-    from .._device.names import CUDA, GPU
 
-    original = kind.device
+def forget_devices() -> None:
+    """Clears what transformers has cached about the machine's devices, which change with the session."""
+    functions = vars(sys.modules[IMPORT_UTILS]) if IMPORT_UTILS in sys.modules else {}
+    for name in filter(_DEVICE_CHECKS.fullmatch, functions):
+        getattr(functions[name], "cache_clear", lambda: None)()
 
-    def device(instance: Any) -> Any:
-        chosen = choose(instance, original.fget(instance))
-        return CUDA if chosen == GPU and is_users(sys._getframe(1).f_code.co_filename) else chosen
 
-    kind.device = property(device, original.fset, doc=original.__doc__)
+def patch_triton(module: Any) -> None:
+    """Patches triton.backends, whose drivers look for a local GPU by themselves."""
+    for backend in module.backends.values():
+        backend.driver.is_active = staticmethod(lambda: False)
+
+
+def patch_triton_driver(module: Any) -> None:
+    from .local_driver import refusing
+
+    module._create_driver = refusing("a Triton kernel")
+
+
+def patch_accelerate_state(module: Any) -> None:
+    module.check_cuda_p2p_ib_support = lambda: True  # The original runs nvidia-smi.
 
 
 def autocast_in(accelerator: Any, precision: str) -> None:
@@ -60,26 +89,3 @@ def patch_accelerate(module: Any) -> None:
             autocast_in(accelerator, precision)
 
     wrap(module.Accelerator, "__init__", initialize)
-    module.PartialState.default_device = property(lambda _: gpu())
-    show_device(module.Accelerator)
-
-
-def patch_pipeline(module: Any) -> None:
-    """Patches the pipelines of transformers, which take the first GPU unless they are given a device."""
-
-    def initialize(original: Callable[..., None], pipeline: Any, /, *args: Any, **kwargs: Any) -> None:
-        device = kwargs.get("device")
-        is_gpu = device is None or device != -1 and str(device) not in ("cpu", "meta")
-        original(pipeline, *args, **kwargs | {"device": gpu() if is_gpu else device})
-
-    wrap(module.Pipeline, "__init__", initialize)
-
-
-def patch_sentence_transformers(module: Any) -> None:
-    if hasattr(module, "get_device_name"):
-        wrap(module, "get_device_name", lambda _: str(gpu()))
-
-
-def showing(name: str) -> Callable[[Any], None]:
-    """Returns a patch that calls show_device for one class of a module."""
-    return lambda module: show_device(getattr(module, name))

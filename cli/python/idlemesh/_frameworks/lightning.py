@@ -8,17 +8,15 @@ from typing import Any
 from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .driver import Driver
-from .library_devices import gpu, show_device
 
 _CHECKPOINT_POSITION = 4  # This is the position of ckpt_path among the arguments of fit.
 
 
 def patch_trainer(driver: Driver, module: Any) -> None:
-    """Gives each new trainer one device that needs no driver, and connects it."""
+    """Gives each new trainer one device, and connects it."""
 
     def initialize(original: Callable[..., None], trainer: Any, /, *args: Any, **kwargs: Any) -> None:
-        original(trainer, *args, **_on_cpu(kwargs) | {"sync_batchnorm": False})
-        _choose_device(trainer.strategy, kwargs)
+        original(trainer, *args, **_on_one_device(kwargs) | {"sync_batchnorm": False})
         _keep_16_bits(trainer.strategy.precision_plugin, kwargs.get("precision"))
         connect(driver, trainer)
 
@@ -27,12 +25,10 @@ def patch_trainer(driver: Driver, module: Any) -> None:
 
 def patch_fabric(module: Any) -> None:
     def initialize(original: Callable[..., None], fabric: Any, /, **kwargs: Any) -> None:
-        original(fabric, **_on_cpu(kwargs))
-        _choose_device(fabric.strategy, kwargs)
+        original(fabric, **_on_one_device(kwargs))
         _keep_16_bits(fabric.strategy.precision, kwargs.get("precision"))
 
     wrap(module.Fabric, "__init__", initialize)
-    show_device(module.Fabric)
 
 
 def _keep_16_bits(plugin: Any, precision: Any) -> None:
@@ -41,13 +37,6 @@ def _keep_16_bits(plugin: Any, precision: Any) -> None:
 
     if "16" in str(precision):
         wrap(plugin, "forward_context", lambda _: asking_for_half(half_type(precision)))
-
-
-def _choose_device(strategy: Any, arguments: dict[str, Any]) -> None:
-    """Gives the GPU to a strategy for the CPU, unless the script has asked for the CPU."""
-    accelerator = arguments.get("accelerator")
-    if accelerator != "cpu" and type(accelerator).__name__ != "CPUAccelerator":
-        strategy._root_device = gpu()
 
 
 def connect(driver: Driver, trainer: Any) -> None:
@@ -85,8 +74,8 @@ def _steps_left(trainer: Any) -> int | None:
     return max(int(total - trainer.global_step), 1)
 
 
-def _on_cpu(arguments: dict[str, Any]) -> dict[str, Any]:
-    """Returns the arguments of a trainer for a machine without a GPU."""
+def _on_one_device(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Returns the arguments of a trainer without a process group and without its own mixed precision."""
     devices = arguments.get("devices")
     if isinstance(devices, str):
         devices = int(devices) if devices.isdigit() else devices.strip(",").split(",")
@@ -99,4 +88,4 @@ def _on_cpu(arguments: dict[str, Any]) -> dict[str, Any]:
     if not name.lower().startswith(("auto", "ddp", "single")):  # On one device, these all compute the same.
         raise Unsupported(f"the mesh cannot honour the strategy {name}: leave it out")
     precision = {"precision": "32-true"} if "16" in str(arguments.get("precision")) else {}
-    return arguments | precision | {"accelerator": "cpu", "devices": 1, "strategy": "auto"}
+    return arguments | precision | {"devices": 1, "strategy": "auto"}

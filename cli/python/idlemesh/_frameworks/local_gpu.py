@@ -1,12 +1,10 @@
 """Lets code that was written for a local GPU run with the mesh in that GPU's place.
 
-The user's own files see one CUDA device. Libraries see none, even on a machine that has one, so that they load no
-driver. To them, the GPU's tensors are on a second CPU; see _device/names.py.
+All Python in the process sees one CUDA device, whether the machine has one or not. The functions here answer for it,
+and local_driver.py refuses all others.
 """
 
 import functools
-import itertools
-import sys
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
 from types import SimpleNamespace
@@ -14,49 +12,55 @@ from typing import Any, NoReturn
 
 import torch
 import torch._dynamo  # It inspects the real functions when it is imported, which every optimizer causes.
+import torch.utils.checkpoint
+from torch.nn.attention import flex_attention
+from torch.nn.parallel._functions import Scatter
 
 from .._base.errors import Unsupported
 from .._base.patching import assign, overriding, wrap
-from .._base.source import is_users
+from .._device import hosts
 from .._device.generators import GPU_GENERATOR, GpuGenerator
-from .._device.names import GPU, named
+from .._device.names import CUDA, GPU, named
+from .._device.session import Session
 from .._device.tensor import device_of, on_host
+from .library_devices import forget_devices
+from .local_driver import block_driver, replace_public
+from .memory_counters import MemoryCounters
 from .scaler import patch_scaler
 from .streams import Event, Stream
 
 # No provider is chosen before the first step, so these describe a typical one.
-_NAME, _MEMORY, _CAPABILITY, _PROCESSORS = "Idlemesh", 24 << 30, (8, 9), 128
+_PROPERTIES = SimpleNamespace(
+    name="Idlemesh",
+    total_memory=24 << 30,
+    major=8,
+    minor=9,
+    multi_processor_count=128,
+    max_threads_per_multi_processor=1536,
+    warp_size=32,
+    is_integrated=0,
+    is_multi_gpu_board=0,
+    max_threads_per_block=1024,
+    regs_per_multiprocessor=64 << 10,
+    shared_memory_per_block=48 << 10,
+    shared_memory_per_block_optin=99 << 10,
+    shared_memory_per_multiprocessor=100 << 10,
+    L2_cache_size=72 << 20,
+    gcnArchName="Idlemesh",
+    uuid="00000000-0000-0000-0000-000000000000",
+    # Zero stands for an unknown speed, so that no library tunes its algorithms for a local GPU.
+    **dict.fromkeys(("clock_rate", "memory_bus_width", "memory_clock_rate"), 0),
+    **dict.fromkeys(("pci_bus_id", "pci_device_id", "pci_domain_id"), 0),
+)
 
 _COMMANDS = (
-    "empty_cache",
-    "init",
-    "ipc_collect",
-    "reset_accumulated_memory_stats",
-    "reset_max_memory_allocated",
-    "reset_max_memory_cached",
-    "reset_peak_memory_stats",
-    "set_per_process_memory_fraction",
-    "set_stream",
+    *("caching_allocator_enable", "empty_cache", "empty_host_cache", "init", "ipc_collect"),
+    *("reset_accumulated_host_memory_stats", "reset_accumulated_memory_stats", "reset_peak_host_memory_stats"),
+    *("set_per_process_memory_fraction", "set_stream", "set_sync_debug_mode"),
 )
-_COUNTERS = (
-    "current_device",
-    "current_device_index",
-    "max_memory_allocated",
-    "max_memory_cached",
-    "max_memory_reserved",
-    "memory_allocated",
-    "memory_cached",
-    "memory_reserved",
-    "utilization",
-)
+_ZEROS = ("current_device", "current_device_idx", "current_device_index", "get_sync_debug_mode", "utilization")
 _TYPES = ("BFloat16", "Bool", "Byte", "Char", "Double", "Float", "Half", "Int", "Long", "Short")
-_STATISTICS = (
-    *("active", "active_bytes", "allocated_bytes", "allocation", "inactive_split", "inactive_split_bytes"),
-    *("requested_bytes", "reserved_bytes", "segment"),
-)
-_METRICS = ("allocated", "current", "freed", "peak")
-_EVENT_COUNTS = ("num_alloc_retries", "num_device_alloc", "num_device_free", "num_ooms", "num_sync_all_streams")
-_GPU_STATE = "_gpu_state"
+_GPU_STATE = "_gpu_state"  # The release 8da145ad has saved the GPU's random state in this attribute of the CPU's.
 
 _Generator = torch.Generator
 
@@ -93,12 +97,14 @@ def _tensor_type(name: str) -> type:
     return _TensorType(name, (), {"__module__": "torch.cuda", "on_cpu": on_cpu, "dtype": on_cpu.dtype, "is_cuda": True})
 
 
-def emulate(synchronize: Callable[[], None], undo: ExitStack) -> None:
-    """Changes PyTorch until undo is closed. synchronize returns when the device has run all that is queued."""
-    for module in (torch.cuda, torch.cuda.random, torch.accelerator):
-        for name, function in _functions(synchronize).items():
-            if hasattr(module, name):
-                assign(module, name, function, undo)
+def emulate(session: Session, undo: ExitStack) -> None:
+    """Changes PyTorch until undo is closed."""
+    synchronize = session.synchronize
+    forget_devices()
+    undo.callback(forget_devices)
+    block_driver(undo)
+    replace_public(_functions(synchronize) | MemoryCounters(session, _PROPERTIES.total_memory).functions(), undo)
+    assign(torch.accelerator, "get_device_capability", _accelerator_capability, undo)
     assign(torch.backends.mps, "is_available", _returning(False), undo)
     for name in _TYPES:
         assign(torch.cuda, f"{name}Tensor", _tensor_type(f"{name}Tensor"), undo)
@@ -112,9 +118,12 @@ def emulate(synchronize: Callable[[], None], undo: ExitStack) -> None:
     assign(torch.cuda.Event, "__new__", staticmethod(event), undo)
     assign(torch.cuda.Stream, "__new__", staticmethod(stream), undo)
     assign(torch.cuda.CUDAGraph, "__new__", staticmethod(_refuse_graph), undo)
-    assign(torch.cuda.device, "__init__", lambda _, device: _select(device), undo)
-    for name in ("__enter__", "__exit__"):
-        assign(torch.cuda.device, name, _returning(None), undo)
+    for selector in (torch.cuda.device, torch.accelerator.device_index):
+        assign(selector, "__init__", lambda _, device: _select(device), undo)
+    assign(torch.cuda.StreamContext, "__init__", _returning(None), undo)
+    for context in (torch.cuda.device, torch.accelerator.device_index, torch.cuda.StreamContext):
+        assign(context, "__enter__", _returning(None), undo)
+        assign(context, "__exit__", _returning(None), undo)
     assign(torch, "Event", _stand_in(torch.Event, event), undo)
     assign(torch, "Stream", _stand_in(torch.Stream, stream), undo)
     assign(torch.Tensor, "record_stream", _returning(None), undo)
@@ -122,34 +131,38 @@ def emulate(synchronize: Callable[[], None], undo: ExitStack) -> None:
     assign(torch, "Generator", _stand_in(_Generator, _generator), undo)
     assign(torch.cuda, "default_generators", (GPU_GENERATOR,), undo)
     for module in (torch, torch.random):
-        wrap(module, "get_rng_state", _get_both_states, undo)
         wrap(module, "set_rng_state", _set_both_states, undo)
+    # Activation checkpointing then repeats the GPU's numbers, also for a function whose arguments are on the CPU.
+    assign(torch.cuda, "_initialized", True, undo)
+    assign(torch.utils.checkpoint.DefaultDeviceType, "_default_device_type", "cuda", undo)
+    assign(torch.utils.checkpoint, "get_device_states", lambda *_: ([0], [GPU_GENERATOR.get_state()]), undo)
 
     assign(torch, "compile", _compile, undo)
+    wrap(torch, "cond", _cond, undo)
+    assign(flex_attention, "_validate_device", _refuse_flex_attention, undo)
+    # The mesh has its own kernel for attention, and the client must have one whichever the script chooses.
+    assign(torch._C, "_set_sdp_use_math", _returning(None), undo)
+    assign(Scatter, "apply", staticmethod(_scatter), undo)
     patch_scaler(undo)
     wrap(torch.utils.data.DataLoader, "__init__", overriding(pin_memory=False), undo)
 
 
 def _functions(synchronize: Callable[[], None]) -> dict[str, Callable[..., Any]]:
     """Returns the replacements for the functions of torch.cuda and torch.accelerator."""
-    major, minor = _CAPABILITY
-    properties = SimpleNamespace(
-        name=_NAME, total_memory=_MEMORY, major=major, minor=minor, multi_processor_count=_PROCESSORS
-    )
     return {
         **{name: _returning(None) for name in _COMMANDS},
-        **{name: _returning(0) for name in _COUNTERS},
-        "is_available": _by_caller(users=True, libraries=False),
-        "device_count": _by_caller(users=1, libraries=0),
-        "current_accelerator": _by_caller(users=torch.device("cuda"), libraries=None),
-        "is_bf16_supported": _by_caller(users=True, libraries=False),
-        "get_device_name": _returning(_NAME),
-        "get_device_capability": _returning(_CAPABILITY),
-        "get_device_properties": _returning(properties),
-        "mem_get_info": _returning((_MEMORY, _MEMORY)),
-        "get_memory_info": _returning((_MEMORY, _MEMORY)),
-        "memory_stats": _creating(_memory_statistics),
-        "memory_summary": _returning("The tensors are on the mesh."),
+        **{name: _returning(0) for name in _ZEROS},
+        **{name: _returning(True) for name in ("is_available", "is_bf16_supported", "is_tf32_supported")},
+        "device_count": _returning(1),
+        "current_accelerator": _returning(torch.device(CUDA.type)),
+        "get_device_name": _of_device(_PROPERTIES.name),
+        "get_device_capability": _of_device((_PROPERTIES.major, _PROPERTIES.minor)),
+        "get_device_properties": _of_device(_PROPERTIES),
+        "get_arch_list": lambda: [f"sm_{_PROPERTIES.major}{_PROPERTIES.minor}"],
+        "get_allocator_backend": _returning("native"),
+        "get_per_process_memory_fraction": _of_device(1.0),
+        "can_device_access_peer": _returning(False),
+        "set_device_idx": _select,
         "set_device": _select,
         "set_device_index": _select,
         "synchronize": _creating(synchronize),
@@ -178,8 +191,17 @@ def _creating(kind: Callable[[], Any]) -> Callable[..., Any]:
     return lambda *_, **__: kind()
 
 
-def _by_caller(users: Any, libraries: Any) -> Callable[..., Any]:
-    return lambda *_, **__: users if is_users(sys._getframe(1).f_code.co_filename) else libraries
+def _of_device(result: Any) -> Callable[..., Any]:
+    def answer(device: Any = None) -> Any:
+        _select(device)
+        return result
+
+    return answer
+
+
+def _accelerator_capability(device: Any = None, /) -> dict[str, Any]:
+    _select(device)
+    return {"supported_dtypes": {getattr(torch, f"{name}Tensor").dtype for name in _TYPES}}
 
 
 def _generator(device: Any = "cpu") -> torch.Generator:
@@ -196,24 +218,9 @@ def _set_rng_state(new_state: torch.Tensor | None, device: Any = None) -> None:
         GPU_GENERATOR.set_state(on_host(new_state))
 
 
-def _get_both_states(get: Callable[[], torch.Tensor]) -> torch.Tensor:
-    """Attaches the GPU's state to the CPU's for a library, which sees no GPU whose state it could save itself."""
-    state = get()
-    wrapped = 2  # The caller is beyond this function and the one that wrap has made.
-    if not is_users(sys._getframe(wrapped).f_code.co_filename):
-        vars(state)[_GPU_STATE] = GPU_GENERATOR.get_state()
-    return state
-
-
 def _set_both_states(set_state: Callable[[torch.Tensor], None], new_state: torch.Tensor) -> None:
     set_state(on_host(new_state))
     _set_rng_state(getattr(new_state, _GPU_STATE, None))
-
-
-def _memory_statistics() -> dict[str, int]:
-    by_pool = map(".".join, itertools.product(_STATISTICS, ("all", "large_pool", "small_pool"), _METRICS))
-    oversize = map(".".join, itertools.product(("oversize_allocations", "oversize_segments"), _METRICS))
-    return dict.fromkeys(sorted([*by_pool, *oversize, *_EVENT_COUNTS]), 0)
 
 
 def _set_default_type(set_type: Callable[[Any], None], t: Any) -> None:
@@ -236,6 +243,22 @@ def _compile(model: Any = None, **options: Any) -> Any:
     if isinstance(model, torch.nn.Module) and not is_wrapped and not options.get("disable"):
         return torch.compiler.disable(model)
     return model
+
+
+def _scatter(targets: list[Any], _sizes: Any, _dim: int, tensor: torch.Tensor) -> tuple[torch.Tensor, ...]:
+    """Gives an input of DataParallel to the only GPU."""
+    return tuple(tensor.cuda(target) for target in targets)
+
+
+def _cond(original: Any, /, pred: Any, true_fn: Any, false_fn: Any, operands: Any = ()) -> Any:
+    """Waits for the condition and takes one branch, unless an exporter needs both."""
+    if hosts.is_tracing() or torch.compiler.is_exporting():
+        return original(pred, true_fn, false_fn, operands)
+    return (true_fn if pred else false_fn)(*operands)
+
+
+def _refuse_flex_attention(*_: Any) -> NoReturn:
+    raise Unsupported("Idlemesh cannot run flex attention; give its mask to scaled_dot_product_attention instead")
 
 
 def _refuse_graph(*_: Any, **__: Any) -> NoReturn:

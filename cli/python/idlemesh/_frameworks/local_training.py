@@ -11,7 +11,7 @@ from .._base.source import PACKAGE, callers, describe, here
 from .attachment import Attachment
 
 _NOTHING_TO_QUOTE = 2  # This is meshctl's exit code for invalid input.
-_WITHOUT_MODULE = "its tensors belong to no torch.nn.Module and to no optimizer"
+_WITHOUT_MODULE = "it has no torch.nn.Module and no optimizer, or has left them on the CPU while it uses the GPU"
 _IN_CHILD = "a process that the script has started gets a device only when it creates an optimizer"
 _TRACING = os.path.join(PACKAGE, "_training", "")
 

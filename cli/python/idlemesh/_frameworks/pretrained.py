@@ -10,7 +10,7 @@ from typing import Any
 from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .driver import Driver
-from .library_devices import gpu, show_device
+from .library_devices import keep_layers
 
 _QUANTIZING = ("quantization_config", "load_in_4bit", "load_in_8bit")
 
@@ -27,7 +27,7 @@ class Loading:
         from . import flash_attention
 
         flash_attention.replace_in(module)
-        show_device(module.ModuleUtilsMixin)
+        keep_layers(module)
         load = module.PreTrainedModel.from_pretrained.__func__
 
         @functools.wraps(load)
@@ -39,7 +39,7 @@ class Loading:
             if is_quantized:
                 self._in_int8.add(model)
             if _names_gpu(device_map) or is_quantized and device_map is None:
-                model.to(gpu())
+                model.to("cuda")
             return loaded
 
         module.PreTrainedModel.from_pretrained = classmethod(load_for_mesh)

@@ -4,8 +4,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from .._device.names import CUDA
+
 
 class Stream:
+    device, device_index, stream_id, priority = CUDA, 0, 0, 0
+
     def __init__(self, wait: Callable[[], None]) -> None:
         """wait returns when the device has run all that is queued."""
         self._wait = wait
@@ -19,6 +23,9 @@ class Stream:
     def query(self) -> bool:
         self._wait()
         return True
+
+    def is_capturing(self) -> bool:
+        return False
 
     def synchronize(self) -> None:
         self._wait()

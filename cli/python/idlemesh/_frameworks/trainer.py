@@ -7,7 +7,7 @@ from .._base.errors import Unsupported
 from .._base.patching import wrap
 from .._format.precision import INT8_ADVICE
 from .driver import Driver
-from .library_devices import autocast_in, gpu, show_device
+from .library_devices import autocast_in
 from .substitutes import LIGER_NOTICE, notify_of_optimizer
 
 # These settings would make the trainer itself use features of a local GPU.
@@ -36,7 +36,6 @@ def patch_arguments(driver: Driver, module: Any) -> None:
         original(arguments)
 
     wrap(module.TrainingArguments, "__post_init__", validate)
-    show_device(module.TrainingArguments, lambda arguments, device: device if arguments.use_cpu else gpu())
 
 
 def patch_trainer(driver: Driver, module: Any) -> None:

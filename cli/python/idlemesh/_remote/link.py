@@ -18,7 +18,7 @@ from . import history
 from .archive import Archive
 from .budget import Budget
 from .chain import ChainChannel
-from .messages import PROVISIONAL, Cursor, Message, Packer, Stamp, write_for_metering
+from .messages import Cursor, Message, Packer, Stamp, stamped, write_for_metering
 from .replay import Replay
 from .replies import Reply, RunFailed, Values, decode, records_in
 from .request import Command, Request
@@ -103,7 +103,7 @@ class Link:
         if self._must_resume:
             self._begin_replay()
         with self._failing_for_good():
-            checksum = checksum | PROVISIONAL if request.is_provisional else checksum & ~PROVISIONAL
+            checksum = stamped(checksum, request.is_provisional)
             if self._replay is not None:
                 self._requests += self._replay.skip_provisional(checksum)
             self._requests += 1

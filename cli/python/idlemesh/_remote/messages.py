@@ -35,6 +35,11 @@ class Cursor(NamedTuple):
     """The first element that a read at this place has not returned yet."""
 
 
+def stamped(checksum: int, is_provisional: bool) -> int:
+    """Returns a request's checksum as the journal has it."""
+    return checksum | PROVISIONAL if is_provisional else checksum & ~PROVISIONAL
+
+
 class Stamp(NamedTuple):
     """Identifies a request in the service's journal."""
 

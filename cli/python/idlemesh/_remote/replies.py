@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from .._base.errors import Error, VerificationFailed
+from .._base.errors import Error, NoProvider, VerificationFailed
 from .._base.tree import Array
 from .._format.contract import (
     MAX_AXES,
@@ -22,6 +22,7 @@ from .._format.contract import (
 from .encoding import TYPES, padding, stored_type, type_number, words
 
 _MAX_ELEMENTS = 2**31 - 1
+_QUOTA_REACHED = "device memory quota reached"  # This text is part of the guest ABI.
 
 
 class RunFailed(Error):
@@ -39,8 +40,23 @@ class RunFailed(Error):
         """The name of the ONNX node, or an empty string."""
         self.reason: str = reason
 
+    @property
+    def is_out_of_memory(self) -> bool:
+        return _QUOTA_REACHED in self.reason
+
     def __str__(self) -> str:
         return f"{self.reason} (in node {self.node})" if self.node else self.reason
+
+
+class TooLarge(RunFailed):
+    """No provider has the memory for a run, so no job has started."""
+
+    is_out_of_memory = True
+
+
+def lacks_memory(refusal: NoProvider) -> bool:
+    """Reports whether meshctl has refused a job because no provider has its memory."""
+    return "of device memory, but" in str(refusal)
 
 
 class Record(NamedTuple):
