@@ -3,7 +3,9 @@
 A script has one of four loops and one of six models, and names the GPU or the CPU. The eager run's GPU is that of
 second_device.py. The callbacks and hooks read and change weights, gradients, the optimizer's state, rates and files at
 random points. They also move tensors in both directions, keep and change aliases, round to 16 bits, set seeds and start
-processes. The command starts a mesh of its own. Its exit code is 1 if a script is neither right nor refused, or if more
+processes. Each script runs on the mesh a second time, with its model, callbacks and hooks as an installed package.
+
+The command starts a mesh of its own. Its exit code is 1 if a script is neither right nor refused, or if more
 than 3 % are refused.
 """
 
@@ -61,6 +63,8 @@ def constants(p):
     # These numbers have the same bits in both runs, but follow from a parameter.
     return torch.linspace(0.1, 7, 9).to(p.device) + 0 * p.detach().sum()
 """
+
+_END_OF_HELPERS = "\n# The helpers end here.\n"
 
 _TAIL = """
 record("events", counts)
@@ -126,7 +130,7 @@ def draw(seed):
     loop = list(LOOPS)[seed % len(LOOPS)]
     model = rng.choice(list(MODELS))
     settings = {name: rng.choice(values) for name, values in _CHOICES.items()}
-    parts = _HEAD, MODELS[model], CLASSIFIER, _callbacks(rng), _hooks(rng), LOOPS[loop], _TAIL
+    parts = _HEAD, MODELS[model], CLASSIFIER, _callbacks(rng), _hooks(rng), _END_OF_HELPERS, LOOPS[loop], _TAIL
     return f"{loop}, {model}", string.Template("".join(parts)).substitute(settings, seed=seed, loop=loop)
 
 
@@ -160,7 +164,23 @@ def judge(source, directory):
     want = run_on_second_device(directory / "local", source)
     if want.code:
         return "fails locally", want.stderr
-    got = run_on_mesh(directory / "mesh", source, "--max-total=1", "--no-hub")
+    verdict, reason = _judge_on_mesh(source, directory / "mesh", want)
+    if verdict != "right":
+        return verdict, reason
+    verdict, reason = _judge_on_mesh(_installed(source, directory / "site-packages"), directory / "installed", want)
+    return verdict, reason and f"{reason}\nThe helpers were an installed package."
+
+
+def _installed(source, packages):
+    """Installs a script's helpers as a package, and returns the rest of the script."""
+    helpers, rest = source.split(_END_OF_HELPERS)
+    packages.mkdir()
+    (packages / "helpers.py").write_text(helpers)
+    return f"import sys\nsys.path.append({str(packages)!r})\nfrom helpers import *\n{rest}"
+
+
+def _judge_on_mesh(source, directory, want):
+    got = run_on_mesh(directory, source, "--max-total=1", "--no-hub")
     if got.code:
         is_refused = got.code == REFUSAL_CODE and "Traceback" not in got.stderr
         return "refused" if is_refused else "crashed", got.stderr
