@@ -57,6 +57,13 @@ func coarseLines(op kernel.Op) *selftest.Case {
 		product.A, product.B, product.C = a, b, selftest.Present
 		c.Add(product)
 	}
+	for _, t := range []kernel.DType{kernel.BF16, kernel.F16, kernel.Q80} {
+		for _, flags := range []uint16{0, kernel.TransB} {
+			product := selftest.Scaled(op, t, flags, 5, 96, 96)
+			product.A, product.Params[kernel.GemmLeadA] = a, k
+			c.Add(product)
+		}
+	}
 	return c
 }
 

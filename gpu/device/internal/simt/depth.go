@@ -102,7 +102,7 @@ func (p *Plan) matmulDepth(name string) (depth, bool) {
 	case "pack_floats", "pack_weights":
 		return unsliced(kernel.RotatedBlock / 2), true
 	case "balance_terms":
-		return unsliced(kernel.BalanceColumns), true
+		return unsliced(kernel.BalanceColumns/balanceLanes + balanceLanes), true
 	case "drop_coarse":
 		return unsliced(ceilDiv(k, kernel.RotatedBlock) * 4), true
 	case "list_coarse":

@@ -8,6 +8,9 @@ const slabBytes = 64 + 4
 // listBytes is a line's share of the list of a panel's coarse lines.
 const listBytes = 4
 
+// balanceLanes must match BALANCE_LANES in kernels/scaled_guard.cl.
+const balanceLanes = 16
+
 // gemmScaled quantizes lines of both operands into scratch memory, and multiplies them. A gets at most half of the
 // budget and B the rest. If either does not fit, the product is divided along M or N, which keeps its bits.
 func (p *Plan) gemmScaled(name string) {
@@ -36,7 +39,7 @@ func (p *Plan) gemmScaled(name string) {
 	isGuarded, blockBytes := c.Flags&kernel.Unguarded == 0, uint32(c.B.Type.Format().Bytes)
 	if isGuarded {
 		factors = uint32(behindPanels + adapterBytes/16)
-		p.threads("balance_terms", terms, 0, 0, 0, 0, factors, blockBytes)
+		p.threads("balance_terms", terms*balanceLanes, 0, 0, 0, 0, factors, blockBytes)
 	}
 	// With a guard, the integers of A depend on B.
 	hasPanelA := !isGuarded && height == m && (sameQuantizedRows(c, previous) || p.packInLastLaunch())
