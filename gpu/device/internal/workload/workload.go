@@ -5,6 +5,7 @@ package workload
 import (
 	_ "embed"
 	"encoding/json"
+	"math/rand/v2"
 	"strings"
 
 	"idlemesh/gpu/kernel"
@@ -80,15 +81,46 @@ func (w *Workload) random(floats uint32) kernel.Operand {
 	return w.buffer(4*uint64(floats), kernel.Command{Op: kernel.Random, Params: params})
 }
 
+// weights returns random weights. Regular ones would not pass the guard, and so would compute in float32.
 func (w *Workload) weights(rows, columns uint32) kernel.Operand {
-	const smallScales = 0x04530471
-	t := kernel.Q4K
+	t, word := kernel.Q4K, randomQ4KWord
 	if w.product == kernel.GemmHalf {
-		t = kernel.F16
+		t, word = kernel.F16, randomHalves
 	}
-	o := w.filled(uint64(rows)*uint64(t.Format().Size(int(columns))), smallScales)
+	words := rows * uint32(t.Format().Size(int(columns))) / 4
+	o := w.filled(4*uint64(words), 0)
+	at := func(word uint32) kernel.Operand { return kernel.Operand{Buffer: o.Buffer, Offset: 4 * uint64(word)} }
+	const period = 11 * q4kWords // No row is a multiple of it.
+	r := rand.New(rand.NewPCG(1, 2))
+	for i := range uint32(period) {
+		bits := [10]uint32{kernel.FillBits: word(r, i)}
+		w.Setup = append(w.Setup, kernel.Command{Op: kernel.Fill, M: 1, N: 1, Dst: at(i), Params: bits})
+	}
+	for done := uint32(period); done < words; done *= 2 {
+		w.Setup = append(w.Setup, kernel.Command{Op: kernel.Copy, M: 1, N: min(done, words-done), Dst: at(done), A: at(0)})
+	}
 	o.Type = t
 	return o
 }
+
+// q4kWords is the size of a block of Q4_K.
+const q4kWords = 36
+
+// randomQ4KWord returns word i of some blocks whose weights lie evenly around zero.
+func randomQ4KWord(r *rand.Rand, i uint32) uint32 {
+	const scaleAndMinimum = 0x0f800400 // 2^-14, and 7.5 times that
+	switch i % q4kWords {
+	case 0:
+		return scaleAndMinimum
+	case 1, 2:
+		return 0x08080808 // This gives each group the factor 8 for both.
+	case 3:
+		return 0x88888888
+	}
+	return r.Uint32() &^ (1 << 23) // No copy can take the word for a NaN.
+}
+
+// randomHalves returns two binary16 numbers with a magnitude between 2^-7 and 2^-5.
+func randomHalves(r *rand.Rand, _ uint32) uint32 { return r.Uint32()&0x87ff87ff | 0x20002000 }
 
 func (w *Workload) add(c kernel.Command) { w.Commands = append(w.Commands, c) }
