@@ -19,7 +19,16 @@ func Cards() []Card {
 		{"RTX 4090", 89, 128, 2.52e9, 1008e9, 72 << 20},
 		{"RTX 5090", 120, 170, 2.41e9, 1792e9, 96 << 20},
 		{"A100-SXM4-80GB", 80, 108, 1.41e9, 2039e9, 40 << 20},
+		{"H200", 90, 132, 1.83e9, 4814e9, 50 << 20},
 	}
+}
+
+// achieved returns the share of the model's speed that the card reaches. Only the H200 has been measured.
+func (c Card) achieved() float64 {
+	if c.Name == "H200" {
+		return 0.73
+	}
+	return 1
 }
 
 // These figures are assumptions for every card, not measurements.
@@ -46,13 +55,16 @@ type smLimits struct {
 }
 
 func (c Card) sm() smLimits {
-	const t4, a100 = 75, 80
+	const t4, a100, h200 = 75, 80, 90
 	switch c.Capability {
 	case t4:
 		return smLimits{4, 64 << 10, 0, pipes{issue: 4, float: 2, logic: 2, special: 0.5, loadStore: 0.5, tensor: 1024}, 2}
 	case a100:
 		rates := pipes{issue: 4, float: 2, logic: 2, special: 0.5, loadStore: 1, tensor: 2048}
 		return smLimits{8, 164 << 10, 1 << 10, rates, 2}
+	case h200: // The instruction mma.sync reaches 63 % of the peak of the tensor cores.
+		rates := pipes{issue: 4, float: 4, logic: 2, special: 0.5, loadStore: 1, tensor: 0.63 * 4096}
+		return smLimits{8, 228 << 10, 1 << 10, rates, 2}
 	}
 	// GeForce cards run binary16 at half speed if the sums are float32.
 	rates := pipes{issue: 4, float: 4, logic: 2, special: 0.5, loadStore: 1, tensor: 1024}

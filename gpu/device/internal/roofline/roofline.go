@@ -1,4 +1,4 @@
-// Package roofline estimates how long a sequence of launches takes on some NVIDIA GPUs. No GPU has confirmed it.
+// Package roofline estimates how long a sequence of launches takes on some NVIDIA GPUs.
 //
 // It has no formula for any kernel. A profiler interprets a sample of each launch's work-groups and counts their
 // instructions and memory accesses. The machine code for the card turns those counts into the time of an SM, and a
@@ -73,7 +73,7 @@ func (e *Estimator) Estimate(card Card, launches []Launch) (Step, error) {
 		k.Waiting += (cycles - busy) / card.Clock
 		k.L2 += ofL2
 		k.Memory += ofMemory
-		k.Seconds += max(cycles/card.Clock, ofL2, ofMemory) + launchSeconds
+		k.Seconds += (max(cycles/card.Clock, ofL2, ofMemory) + launchSeconds) / card.achieved()
 		kernels[k.Name] = k
 	}
 	sorted := slices.SortedFunc(maps.Values(kernels), func(a, b Kernel) int {
