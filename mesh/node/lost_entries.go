@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -37,7 +38,11 @@ func (n *Node) keepSetAside(ctx context.Context, c wire.Caller, q wire.SetAside)
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	set := n.view.Forks()
-	fork, head, isSigned := set.SignerOf(q.Head)
+	fork, head, hasQuorum := set.SignerOf(q.Head)
+	isSigned := hasQuorum
+	if !hasQuorum {
+		head, isSigned = n.openOwnHead(c.ID, q.Head, set)
+	}
 	if !isSigned || !set.HasRestoration() {
 		return none, wire.Refuse(wire.Unverified, "no known fork of the team has signed the history's tree head")
 	}
@@ -52,10 +57,23 @@ func (n *Node) keepSetAside(ctx context.Context, c wire.Caller, q wire.SetAside)
 	if err == nil {
 		err = atomicfile.WriteFile(filepath.Join(dir, firstLostName), []byte(strconv.FormatUint(first, 10)))
 	}
-	if err != nil || n.isReplaced(c.ID, fork) {
+	if err != nil || !hasQuorum || n.isReplaced(c.ID, fork) {
 		return none, err
 	}
 	return none, n.repeatRemovals(ctx, dir, first, set.ValidSize(fork, head.Size))
+}
+
+// openOwnHead verifies a tree head that one of a fork's keepers has signed alone, because a stopped ledger lacks the
+// others' signatures. That is enough to show its entries to the operator, but not to repeat a removal.
+func (n *Node) openOwnHead(keeper record.NodeID, note string, set forks.Set) (tree.Head, bool) {
+	alone := n.mesh
+	alone.Value = alone.Value.File()
+	alone.Value.Quorum = 1
+	alone.Value.Keepers = slices.DeleteFunc(slices.Concat(set.FormerKeepers(), n.current().Keepers),
+		func(k record.Member) bool { return k.Key.ID() != keeper })
+	head, err := tree.Open(note, alone)
+	head.Note = "" // Readers would reject the signature, but accept an unsigned head as that of a stopped ledger.
+	return head, err == nil
 }
 
 // storeLost adds a node's history to the stored one that it continues, or stores it anew.

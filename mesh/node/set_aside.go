@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"idlemesh/ledger"
@@ -44,7 +45,13 @@ func (n *Node) setAside() []string {
 	if n.cfg.Keeper {
 		names = append(names, namesIn(n.cfg.Dir, CopyDir)...)
 	}
-	return names
+	return slices.DeleteFunc(names, n.isEmptyCopy)
+}
+
+// isEmptyCopy reports whether a directory is a copy that has never received an entry.
+func (n *Node) isEmptyCopy(name string) bool {
+	_, err := ledger.CopyHead(filepath.Join(n.cfg.Dir, name))
+	return strings.HasPrefix(name, CopyDir) && errors.Is(err, fs.ErrNotExist)
 }
 
 func namesIn(dir, pattern string) []string {
