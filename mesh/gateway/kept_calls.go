@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -153,8 +154,8 @@ func (g *Gateway) keepCalls(ctx context.Context, _ wire.Caller, q wire.KeptCalls
 	return wire.KeepReply{Unsaved: s.requestSnapshot(ctx, q.Answered)}, nil
 }
 
-// acknowledge tells the provider in the background that a caller who leaves has its replies. A service that has exited
-// waits for that.
+// acknowledge tells the provider in the background that a caller who leaves needs no more replies, not even to its
+// unanswered calls. A service that has exited waits for that.
 func (s durableService) acknowledge(q wire.KeptCalls) {
 	routes, _ := s.serviceLeases(s.job)
 	if len(routes) == 0 {
@@ -163,7 +164,7 @@ func (s durableService) acknowledge(q wire.KeptCalls) {
 	s.env.Work.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
 		defer cancel()
-		_, _ = s.forward(ctx, routes[0], wire.OrderedCall{Session: q.Session, Oldest: q.Answered + 1})
+		_, _ = s.forward(ctx, routes[0], wire.OrderedCall{Session: q.Session, Oldest: math.MaxUint64})
 	})
 }
 

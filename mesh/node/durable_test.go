@@ -271,3 +271,19 @@ func TestDurableServiceDeliversItsLastReply(t *testing.T) {
 		}
 	}
 }
+
+func TestDurableServiceKeepsNoReplyForACallerWhoHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.New(t, seller(10, 0)).FundedClient()
+		job := submit(t, c, client.Request{Module: meshtest.LastReply(5*time.Second, 2), MaxPrice: meshtest.Price})
+		until(t, c, job, wire.Leased)
+		_, err := c.StartCall(t.Context(), job, nil)
+		must(t, err)
+		time.Sleep(time.Second)
+		must(t, c.EndCalls(t.Context(), job))
+		time.Sleep(10 * time.Second)
+		if info := jobInfo(t, c, job); info.Reason != record.Finished {
+			t.Errorf("after its exit, the job is %+v", info)
+		}
+	})
+}

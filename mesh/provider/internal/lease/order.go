@@ -207,7 +207,7 @@ func (l *Lease) place(q wire.OrderedCall) (placement, error) {
 	}
 	isCurrent := q.Session == o.sessions[len(o.sessions)-1].id
 	if isCurrent && q.Oldest > 0 {
-		l.dropRepliesLocked(q.Oldest - 1)
+		l.dropRepliesLocked(min(q.Oldest, o.next) - 1) // Later calls may belong to another session.
 	}
 	switch {
 	case q.Number == 0:
