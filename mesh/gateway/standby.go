@@ -122,7 +122,7 @@ func (g *Gateway) adoptOrphans(ctx context.Context) {
 // gateways have all left, which nobody else could end.
 func (g *Gateway) adoptable() []*job {
 	jobs := g.jobs.withRole(roleStandby)
-	if !g.env.Mesh().Params.Team {
+	if m := g.env.Mesh(); !m.Params.Team || len(m.Keepers) > 1 && g.env.Level() < record.LevelRestoration {
 		return jobs
 	}
 	for _, j := range g.jobs.withRole(roleObserver) {

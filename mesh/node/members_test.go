@@ -13,7 +13,11 @@ import (
 // setGateways makes the given nodes the mesh's gateways, with the approval of all keepers.
 func setGateways(t *testing.T, m *meshtest.Mesh, gateways ...*meshtest.Node) {
 	t.Helper()
-	c := m.Client(meshtest.NewKey(t))
+	key := meshtest.NewKey(t)
+	if m.File.Value.Params.Team { // A team answers only its members.
+		key = m.Tenant
+	}
+	c := m.Client(key)
 	must(t, c.RefreshMembers(t.Context()))
 	next := c.Mesh().Value.NextMembership()
 	next.Gateways = nil

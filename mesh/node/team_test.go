@@ -1,6 +1,8 @@
 package node_test
 
 import (
+	"bytes"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -251,4 +253,33 @@ func TestTeamChecksTheGatewaysOwnDevice(t *testing.T) {
 		}
 		t.Error("no task was checked")
 	})
+}
+
+// Below LevelRestoration, the ledger of several keepers rejects the adoption, so a gateway must not keep proposing it.
+func TestTeamEndsTheJobOfARemovedGateway(t *testing.T) {
+	for _, level := range []record.Level{record.LevelOperators, record.LevelRestoration} {
+		synctest.Test(t, func(t *testing.T) {
+			team := func(p *record.Params) { *p = record.TeamParams() }
+			m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 3, Separate: true, Level: level, Params: team})
+			gateways, c := m.Members()[:3], m.ClientOf(m.Gate)
+			r := steps(1)
+			r.Delegates = []record.NodeID{gateways[1].Key.ID()}
+			job := submit(t, c, r)
+
+			var warnings bytes.Buffer
+			last := gateways[2]
+			last.Stop()
+			last.Config.Log = slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+			last.Start()
+			setGateways(t, m, last)
+			gateways[0].Stop()
+			gateways[1].Stop()
+			time.Sleep(30 * time.Second)
+			hasEnded := jobInfo(t, m.ClientOf(last), job).Reason == record.GivenUp
+			last.Stop()
+			if hasEnded != (level >= record.LevelRestoration) || strings.Contains(warnings.String(), "cannot adopt") {
+				t.Errorf("at level %d, the job has ended: %v, and the gateway has logged %.500s", level, hasEnded, &warnings)
+			}
+		})
+	}
 }
