@@ -64,10 +64,18 @@ func refreshMembers(ctx context.Context, home string) {
 	if !joined || len(m.Value.Keepers) == 1 && isOwnNode(home, m.Value.Keepers[0].Key.ID()) {
 		return // The only keeper stores each change as it commits it.
 	}
-	// The key signs what the home has seen of a team's dismissals, so it must be the member's.
-	if key, err := identity.Open(localnode.KeyFile(home)); err == nil {
+	if key, err := ownOrTemporaryKey(home); err == nil {
 		localnode.User{Home: home, Key: key, Patience: showPatience}.Refreshed(ctx, m)
 	}
+}
+
+// ownOrTemporaryKey returns the home's key, which must sign what the home has seen of a team's dismissals. It creates
+// no file, because the home may be read-only, or be waiting for its saved keys.
+func ownOrTemporaryKey(home string) (identity.Key, error) {
+	if _, err := os.Lstat(localnode.KeyFile(home)); err != nil {
+		return identity.New()
+	}
+	return identity.Open(localnode.KeyFile(home))
 }
 
 // isOwnNode reports whether id is the home's node. It creates no key.

@@ -281,6 +281,8 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	}
 	if followsMesh {
 		r.HasNewRoles = localnode.WatchRoles(u.Home, m, key.ID())
+	} else if cfg.Keeper {
+		r.HasNewRoles = localnode.WatchLedger(u.Home, m, key.ID())
 	}
 	return t.serve(c, r, cfg, 0)
 }

@@ -62,7 +62,7 @@ type Running struct {
 	cancel context.CancelFunc
 	Done   chan struct{} // closed after the node has stopped and Err is set
 	Err    error
-	// HasNewRoles is set if the node's roles follow the mesh. See WatchRoles.
+	// HasNewRoles is set if a change of members can need a restart. See WatchRoles and WatchLedger.
 	HasNewRoles func() bool
 
 	stopAlerts func()

@@ -19,6 +19,22 @@ import (
 // not, or has ended its roles by a change of fork. A keeper that is removed in any other way must go on, because Raft's
 // majority may depend on it. The function verifies the chain only after the file has changed.
 func WatchRoles(home string, m SignedMesh, id record.NodeID) func() bool {
+	return watchChain(home, m, func(now record.Mesh) bool {
+		had, has := wire.RolesIn(m.Value, id), wire.RolesIn(now, id)
+		return has&^had != 0 || node.ForkName(now) != node.ForkName(m.Value) && had != wire.Anyone
+	})
+}
+
+// WatchLedger is like WatchRoles for a keeper whose roles are fixed. It reports that the node is a keeper of another
+// fork now. The members would trust it as such, so it must not go on with its present ledger.
+func WatchLedger(home string, m SignedMesh, id record.NodeID) func() bool {
+	return watchChain(home, m, func(now record.Mesh) bool {
+		_, isKeeper := now.Keeper(id)
+		return isKeeper && node.ForkName(now) != node.ForkName(m.Value)
+	})
+}
+
+func watchChain(home string, m SignedMesh, needsRestart func(now record.Mesh) bool) func() bool {
 	var seen time.Time
 	return func() bool {
 		info, err := os.Stat(MembersFile(MeshFile(home)))
@@ -27,11 +43,7 @@ func WatchRoles(home string, m SignedMesh, id record.NodeID) func() bool {
 		}
 		seen = info.ModTime()
 		now, _, err := JoinedMesh(home)
-		if err != nil || now.Ref() != m.Ref() || m.Value.Extends(now.Value) {
-			return false
-		}
-		had, has := wire.RolesIn(m.Value, id), wire.RolesIn(now.Value, id)
-		return has&^had != 0 || node.ForkName(now.Value) != node.ForkName(m.Value) && had != wire.Anyone
+		return err == nil && now.Ref() == m.Ref() && !m.Value.Extends(now.Value) && needsRestart(now.Value)
 	}
 }
 
