@@ -138,7 +138,7 @@ freeze_team() {
   await leader bob mesh status
   as bob ledger backup "$PWD/sample/after"
   stop
-  cp bob/{node.key,mesh.members,mesh.kept} sample
+  cp bob/{node.key,mesh.members} sample
   describe after
 }
 
