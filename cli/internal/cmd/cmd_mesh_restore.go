@@ -77,7 +77,7 @@ func (t commands) meshRestore(c *cli.Context, args []string) error {
 	t.Hint("wait", "asking the team's machines for their copies of the ledger")
 	holders := slices.Concat(node.ReadCopyHolders(filepath.Join(base, node.CopyDir)), node.ReadCopyHolders(r.From))
 	copies := cl.SurveyCopies(c.Context, holders)
-	if err := t.checkLost(c, cl); err != nil {
+	if err := t.checkLost(c, cl, len(args) > 0); err != nil {
 		return err
 	}
 	if isKeeper && isRunning {
@@ -120,7 +120,7 @@ const keeperPatience = 8 * time.Second
 
 // checkLost returns an error unless the team's ledger is down and the client's key may restore it. Restoring a team
 // that works would split it in two.
-func (t commands) checkLost(c *cli.Context, cl *client.Client) error {
+func (t commands) checkLost(c *cli.Context, cl *client.Client, hasDir bool) error {
 	t.Hint("wait", "making sure that the team's ledger is down")
 	ctx, cancel := context.WithTimeout(c.Context, keeperPatience)
 	defer cancel()
@@ -129,9 +129,8 @@ func (t commands) checkLost(c *cli.Context, cl *client.Client) error {
 	_ = cl.Connect(connecting) // This finds a team that another operator has restored.
 	_, errHead := cl.Head(ctx)
 	switch {
-	case !cl.IsOperator():
-		return &term.Refusal{Status: 4, Text: "mesh restore: only an operator of " + cl.Mesh().Value.Name + " can do this",
-			Next: "keep your node running, so that an operator can read its copy of the ledger"}
+	case !cl.IsOperator() && !hasDir: // A directory may have an appointment that this home has not heard of.
+		return ledgercmd.ErrNoOperator(cl.Mesh().Value)
 	case errHead == nil:
 		return &term.Refusal{Status: 1, Text: "mesh restore: the team's ledger is up", Next: "meshctl mesh status"}
 	}
