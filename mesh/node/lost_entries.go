@@ -26,7 +26,8 @@ const (
 	lostDir = "lost"
 	// firstLostName is the file, in such a directory, with the index of the first entry that the ledger lacks.
 	firstLostName = "first"
-	maxLost       = 64
+	// maxLost limits the stored histories. A node keeps offering one that does not fit.
+	maxLost = 64
 	// reportTimeout keeps a node that stalls from holding up the reports of others.
 	reportTimeout = 30 * time.Minute
 )
@@ -90,7 +91,8 @@ func (n *Node) storeLost(ctx context.Context, from record.NodeID, q wire.SetAsid
 			return dir, err
 		}
 	}
-	return "", wire.Refuse(wire.Funds, fmt.Sprintf("the keeper already stores %d lost histories", maxLost))
+	return "", &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("the keeper already stores %d lost histories", maxLost),
+		Next: "have an operator read and delete those that meshctl mesh status lists"}
 }
 
 // firstLost returns the index at which a stored history parts from the ledger.
@@ -147,10 +149,11 @@ func (n *Node) repeatRemoval(ctx context.Context, raw record.Raw) error {
 	}
 	_, err = n.owner.Append(ctx,
 		record.Entry{Kind: v.Kind, Idem: lost.Ref(), Directive: v.Directive, InvitationEnd: v.InvitationEnd})
-	if wire.Is(err, wire.Unavailable) || wire.Is(err, wire.Internal) {
-		return err
+	// The ledger's rules reject a removal that is done already or cannot be done. Any other failure must be retried.
+	if wire.Is(err, wire.Invalid) || wire.Is(err, wire.NotFound) {
+		return nil
 	}
-	return ctx.Err() // The ledger rejects what is done already, and the operator sees the rest among the lost entries.
+	return err
 }
 
 // splitProblems reports each stored history until the operator deletes it.
