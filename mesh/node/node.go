@@ -66,7 +66,7 @@ type Config struct {
 	// Operator identifies an additional key that may pause, drain and resume the provider. The node's own key may
 	// always do so.
 	Operator record.NodeID
-	// Owner, unless it is nil, is that key. A team's keeper signs with it the removals that a losing fork has made.
+	// Owner is the Operator's private key, or nil. A team's keeper signs with it the removals that it repeats.
 	Owner crypto.Signer
 	// Workers configures the pool of worker processes.
 	Workers sandbox.Config

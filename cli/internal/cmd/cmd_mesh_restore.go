@@ -130,7 +130,7 @@ func (t commands) checkLost(c *cli.Context, cl *client.Client, hasDir bool) erro
 	_, errHead := cl.Head(ctx)
 	switch {
 	case !cl.IsOperator() && !hasDir: // A directory may have an appointment that this home has not heard of.
-		return ledgercmd.ErrNoOperator(cl.Mesh().Value)
+		return ledgercmd.RefuseNonOperator(cl.Mesh().Value)
 	case errHead == nil:
 		return &term.Refusal{Status: 1, Text: "mesh restore: the team's ledger is up", Next: "meshctl mesh status"}
 	}

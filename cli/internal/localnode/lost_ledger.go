@@ -31,7 +31,8 @@ func CheckLedgerNotLost(home string, m SignedMesh) error {
 		Status: 1,
 		Text:   fmt.Sprintf("the ledger of mesh %s is missing from %s, and this node is its only keeper", m.Value.Name, dir),
 		Next: "put the directory back, or restore a backup or a member's mirror: meshctl ledger restore DIR; " +
-			"if the mesh has never run, create the empty file " + newMeshFile(home),
+			"without one, create another mesh: meshctl mesh leave, then meshctl mesh init; " +
+			"only if this mesh has never run, create the empty file " + newMeshFile(home),
 	}
 }
 

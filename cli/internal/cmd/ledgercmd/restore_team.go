@@ -104,8 +104,8 @@ func (t Commands) replayFrom(ctx context.Context, command, dir string, to *ledge
 const anotherCopy = "fetch the directory node/copy from the home of a member who shares a machine, or a backup, " +
 	"and run: meshctl mesh restore DIR"
 
-// ErrNoOperator refuses a restoration by anyone else.
-func ErrNoOperator(m record.Mesh) error {
+// RefuseNonOperator returns the error for a restoration by a key that is not one of the operators.
+func RefuseNonOperator(m record.Mesh) error {
 	return &term.Refusal{Status: 4, Text: restoreTeam + ": only an operator of " + m.Name + " can do this",
 		Next: "keep your node running, so that an operator can read its copy of the ledger"}
 }
@@ -114,11 +114,14 @@ func ErrNoOperator(m record.Mesh) error {
 func (r Restoration) appendTo(ctx context.Context, replay *ledgerview.Replay) ([]byte, error) {
 	l := replay.Ledger
 	m := l.Mesh().Value
-	isNewer := m.Extends(r.Mesh.Value)
-	if isNewer && !m.IsOperator(r.Key.ID()) || !isNewer && !r.Mesh.Value.IsOperator(r.Key.ID()) {
-		return nil, ErrNoOperator(m)
+	newest := r.Mesh.Value
+	if m.Extends(newest) {
+		newest = m
 	}
-	if !isNewer { // The restoration would undo a change that this machine knows.
+	if !newest.IsOperator(r.Key.ID()) {
+		return nil, RefuseNonOperator(newest)
+	}
+	if !m.Extends(newest) { // The restoration would undo a change that this machine knows.
 		return nil, &term.Refusal{Status: 7, Next: anotherCopy,
 			Text: fmt.Sprintf("%s: %s ends before the team's last change of operators or keepers", restoreTeam, r.From)}
 	}
